@@ -21,7 +21,7 @@ async function inMemory(): Promise<Subject> {
 
 clientStories('the client, with a member in memory', inMemory);
 
-it('fails over from a dead endpoint, for writes too', async () => {
+it('the client fails over from a dead endpoint, even for a write', async () => {
   const { url, close } = await inMemory();
   await using client = connect(['http://127.0.0.1:1', url]);
   await client.put('a', 'b');
@@ -29,7 +29,7 @@ it('fails over from a dead endpoint, for writes too', async () => {
   await close();
 });
 
-it('fails with UNAVAILABLE and isUnsent if no endpoint is reachable', async () => {
+it('a call fails with UNAVAILABLE and isUnsent if no endpoint is reachable', async () => {
   await using client = connect('http://127.0.0.1:1', { timeoutMs: 200 });
   const error = await client.put('a', 'b').catch((thrown: unknown) => thrown);
   expect(error).toMatchObject({ code: 'UNAVAILABLE', isUnsent: true, isOutcomeUnknown: false });
@@ -37,7 +37,7 @@ it('fails with UNAVAILABLE and isUnsent if no endpoint is reachable', async () =
   await expect(client.watch('a').ready()).rejects.toMatchObject({ code: 'UNAVAILABLE' });
 });
 
-it('reports the dial error even if the timeout expires before a retry', async () => {
+it('a call reports the dial error even if the timeout expires before a retry', async () => {
   await using client = connect('http://127.0.0.1:1', { timeoutMs: 200 });
   await client.put('a', 'b').catch(() => undefined);
   const write = client.put('a', 'b').catch((thrown: unknown) => thrown);
@@ -47,7 +47,7 @@ it('reports the dial error even if the timeout expires before a retry', async ()
   expect(await write).toMatchObject({ code: 'UNAVAILABLE', isUnsent: true });
 });
 
-it('does not retry a write whose response was lost, and reports an unknown outcome', async () => {
+it('the client does not retry a write whose response was lost, and reports an unknown outcome', async () => {
   const { url, close } = await inMemory();
   const asked: string[] = [];
   const cut = createServer().on('stream', (stream, headers) => {
@@ -73,7 +73,7 @@ it('does not retry a write whose response was lost, and reports an unknown outco
   await close();
 });
 
-it('passes on a grpc-message whose percent-encoding is invalid', async () => {
+it('the client passes on a grpc-message whose percent-encoding is invalid', async () => {
   const server = createServer().on('stream', (stream) => {
     const refusal = { 'grpc-status': '9', 'grpc-message': '100%' };
     stream.respond({ 'content-type': 'application/grpc', ...refusal }, { endStream: true });
@@ -87,7 +87,7 @@ it('passes on a grpc-message whose percent-encoding is invalid', async () => {
   await new Promise((resolve) => server.close(resolve));
 });
 
-it("reports an unknown outcome for a timeout whose code etcd's proxy has dropped", async () => {
+it("the client reports an unknown outcome for a timeout whose code etcd's proxy has dropped", async () => {
   const server = createServer().on('stream', (stream) => {
     const status = { 'grpc-status': '2', 'grpc-message': 'etcdserver: request timed out' };
     stream.respond({ 'content-type': 'application/grpc', ...status }, { endStream: true });
@@ -98,7 +98,7 @@ it("reports an unknown outcome for a timeout whose code etcd's proxy has dropped
   server.close();
 });
 
-it('never treats a truncated response stream as complete', async () => {
+it('the client never treats a truncated response stream as complete', async () => {
   const reading = new EventEmitter();
   const server = createServer().on('stream', async (stream) => {
     stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true });
@@ -185,12 +185,12 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
     (client) => client.lease(-1),
     'a lease needs whole seconds, such as 10, not -1',
   ],
-])('rejects %s, with advice in the error', async (_, call, message) => {
+])('the client rejects %s, with advice in the error', async (_, call, message) => {
   await using client = connect('http://127.0.0.1:1');
   await expect(call(client)).rejects.toThrow(message);
 });
 
-it("compares a key's lease with a lease or its id", async () => {
+it("a transaction's lease comparison accepts either a lease object or a lease ID", async () => {
   await using etcd = await startEtcd();
   const lease = await etcd.client.lease(60);
   await etcd.client.put('a', '1', { lease });
@@ -199,7 +199,7 @@ it("compares a key's lease with a lease or its id", async () => {
   expect(await Promise.all([lease, lease.id, 0n].map(holds))).toEqual([true, true, false]);
 });
 
-it('fails pending calls and watches on close', async () => {
+it('closing the client fails its pending calls and watches', async () => {
   const client = connect('http://127.0.0.1:1');
   const call = client.get('a');
   const watcher = client.watch('a');
@@ -210,7 +210,7 @@ it('fails pending calls and watches on close', async () => {
   await expect(client.get('a')).rejects.toThrow('the client is closed');
 });
 
-it('keeps writing, watching and holding its lock after a leader failover', async () => {
+it('the client keeps writing, watching and holding its lock after a leader failover', async () => {
   const cluster = await startCluster(3, { memory: true });
   await using client = connect(cluster.clientUrls);
   await using watcher = client.watch('a');

@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import { op, startEtcd } from '../index.ts';
 
-it('warns once about each unknown option of a call, and makes the call', async () => {
+it('the client warns once about each unknown call option, and makes the call anyway', async () => {
   await using etcd = await startEtcd();
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined);
   const { client } = etcd;

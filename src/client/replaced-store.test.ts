@@ -33,8 +33,8 @@ async function setUp() {
   };
 }
 
-describe.each(['copy', 'new'] as const)('replaced by a %s store', (kind) => {
-  it('a mirror lists again and reports the difference', async () => {
+describe.each(['copy', 'new'] as const)('when the store behind an endpoint is replaced (replacement: %s),', (kind) => {
+  it('a mirror reloads its keys and reports the differences as changes', async () => {
     const { client, another, switchTo } = await setUp();
     const store = await another(kind);
     await client.put('a', 'lost');
@@ -50,7 +50,7 @@ describe.each(['copy', 'new'] as const)('replaced by a %s store', (kind) => {
     expect(mirror.entries()).toEqual([['a', 'new']]);
   });
 
-  it('a watch fails before it delivers an event of that store', async () => {
+  it('a watch throws RevisionRollbackError before it delivers any event of the new store', async () => {
     const { client, another, switchTo } = await setUp();
     const store = await another(kind);
     const watcher = client.watch(ALL);
@@ -65,7 +65,7 @@ describe.each(['copy', 'new'] as const)('replaced by a %s store', (kind) => {
     await expect(watcher.next()).rejects.toThrow('the store was replaced');
   });
 
-  it('a holder and a waiter learn that their keys are gone', async () => {
+  it("a lock holder's signal aborts, and a waiting lock() fails with LeaseEndedError", async () => {
     const { client, another, switchTo } = await setUp();
     const store = await another(kind);
     // Renewals are off, because they would detect the replacement too.
@@ -77,7 +77,7 @@ describe.each(['copy', 'new'] as const)('replaced by a %s store', (kind) => {
     await expect.poll(() => holder.signal.aborted).toBe(true);
   });
 
-  it('an observer reports the leader of that store', async () => {
+  it('an election observer reports the leader in the new store', async () => {
     const { etcd, client, another, switchTo } = await setUp();
     const store = await another(kind);
     await etcd.client.campaign('n/e', 'lost', { ttl: 6000 });
@@ -91,7 +91,7 @@ describe.each(['copy', 'new'] as const)('replaced by a %s store', (kind) => {
   });
 });
 
-it('a watch still throws CompactedError if the replacement is compacted', async () => {
+it("a watch throws CompactedError if its store is replaced by one compacted past the watch's revision", async () => {
   const { client, another, switchTo } = await setUp();
   const store = await another('new');
   const watcher = client.watch(ALL);
@@ -102,7 +102,7 @@ it('a watch still throws CompactedError if the replacement is compacted', async 
   await expect(watcher.next()).rejects.toMatchObject({ name: 'CompactedError' });
 });
 
-it('an outage of the same store loses no event and no lock', async () => {
+it('a client that reconnects to the same store after an outage misses no event and keeps its lock', async () => {
   const { etcd, relay, client } = await setUp();
   const values: string[] = [];
   await client.mirror('a', { onChange: ({ value }) => values.push(value) });

@@ -206,7 +206,7 @@ it.each<[string, Use, object, object?, unknown?]>([
   ['Lock', ({ rpc }) => rpc.lock({ name: Uint8Array.of(0xff) }), { name: '\xff' }, {}, {}],
   ['RoleAdd', ({ rpc }) => rpc.roleAdd({ name: 'ключ' }), { name: 'ключ' }, {}, {}],
 ])(
-  'sends the expected %s request, without a warning (%#)',
+  'a client method sends its arguments in a %s request, without a warning (case %#)',
   async (name, use, request, response = {}, value = undefined) => {
     const { client, next } = scriptedClient();
     using warn = vi.spyOn(process, 'emitWarning');
@@ -266,7 +266,7 @@ it.each<[string, Use]>([
   ...['limit', 'revision', 'pageSize', 'order', 'sortBy', 'timeoutMs'].map(
     (name): [string, Use] => [`${name} must be`, (client) => client.keys(ALL, { [name]: 'x' })],
   ),
-])('sends nothing for an argument that it refuses with "%s"', async (message, use) => {
+])('the client rejects an invalid argument with "%s" and sends no request', async (message, use) => {
   const { client, calls } = scriptedClient();
   await expect(async () => use(client)).rejects.toThrow(message);
   expect(calls).toEqual([]);
@@ -280,7 +280,7 @@ it.each([
   [errors.invalidAuthToken, '`username`'],
   [errors.permissionDenied, 'grantPermission'],
   [errors.timeout, '`repeatable: true`'],
-])('adds advice to %s', async (error, advice) => {
+])('the client appends a suggested fix to the server error "%s"', async (error, advice) => {
   const { client, next } = scriptedClient();
   const put = outcomeOf(client.put('a', ''));
   await (await next('Put')).end(error);
@@ -289,7 +289,7 @@ it.each([
   );
 });
 
-it("recognizes an error behind a proxy's prefix", () => {
+it('the client recognizes an etcd error whose message a proxy has prefixed', () => {
   const behind = ({ message }: Error) =>
     new ClientError({ code: 'UNKNOWN', text: `rpc error: ${message}` });
   expect(behind(errors.noSpace).is(errors.noSpace)).toBe(true);
@@ -297,13 +297,13 @@ it("recognizes an error behind a proxy's prefix", () => {
   expect(behind(errors.emptyKey).message).toMatch(/\(UNKNOWN\)$/);
 });
 
-it('converts keys to text and back, whether or not they are UTF-8', () => {
+it('the client converts keys to text and back, whether or not they are UTF-8', () => {
   const text = 'aé€💀\udcff\udced\udca0\udc80z';
   expect(Buffer.from(keyOf(text), 'latin1').toString('hex')).toBe('61c3a9e282acf09f9280ffeda0807a');
   expect(keyTextOf(keyOf(text))).toBe(text);
 });
 
-it('shares an explicit timeout among the pages of a range', async () => {
+it('a paginated range applies one explicit timeout to all its pages together', async () => {
   const { client, next, wait } = scriptedClient();
   await wait(10);
   const keys = outcomeOf(client.keys(ALL, { timeoutMs: 100 }));
@@ -395,7 +395,7 @@ describe('a namespace', () => {
 });
 
 describe('an STM', () => {
-  it('reads one revision, and commits only if nothing that it read or writes has changed since', async () => {
+  it('reads at one revision, and commits only if no key that it reads or writes has changed since', async () => {
     const { client, next } = scriptedClient();
     const done = client.stm(async (stm) => {
       const values = await Promise.all([...'abca'].map((name) => stm.get(name)));

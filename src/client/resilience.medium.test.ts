@@ -36,7 +36,7 @@ async function setUp(options: EtcdOptions = {}, login: ConnectOptions = {}) {
   return { url, relay, direct, client };
 }
 
-it('fails over reads, watches and lease renewals from a frozen endpoint', async () => {
+it('the client fails over reads, watches and lease renewals from a frozen endpoint', async () => {
   const { url, relay, direct, client } = await setUp();
   const watcher = client.watch('a');
   await watcher.ready();
@@ -50,7 +50,7 @@ it('fails over reads, watches and lease renewals from a frozen endpoint', async 
   await fresh.put('a', '2');
 });
 
-it('stays with a healthy endpoint during a slow call', async () => {
+it('the client does not fail over from a healthy endpoint during a slow call', async () => {
   const { url, relay, direct, client } = await setUp();
   const lock = await direct.lock('job');
   await client.get('a');
@@ -70,13 +70,13 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>]>([
   ['an observer', (client) => client.observe('a', { timeoutMs }).next()],
   ['a lock', (client) => client.lock('a', { timeoutMs })],
   ['a mirror', (client) => client.mirror('a', { timeoutMs })],
-])("limits %s by the call's timeout", async (_, call) => {
+])("%s fails with DEADLINE_EXCEEDED at the call's timeout if the server is frozen", async (_, call) => {
   const { relay, client } = await setUp({}, { ...ROOT, timeoutMs: 3_600_000 });
   relay.freeze();
   await expect(call(client)).rejects.toMatchObject({ code: 'DEADLINE_EXCEEDED' });
 });
 
-it('logs in again for every kind of stream', async () => {
+it('the client logs in again for watch and snapshot streams after its token is revoked', async () => {
   const { url, relay, direct, client } = await setUp({}, ROOT);
   const revokeTokens = () => direct.auth.changePassword('root', 'secret');
   const watchers = [];
@@ -96,7 +96,7 @@ it('logs in again for every kind of stream', async () => {
   expect((await raw.next()).value).toMatchObject({ created: true, canceled: false });
 });
 
-it('shares one stream among watches, where an unread one blocks no other', async () => {
+it('watches share one stream, and a watch that is not read does not block the others', async () => {
   const { client } = await setUp({ maxConcurrentStreams: 4 });
   const unread = client.watch('big');
   const watchers = Array.from({ length: 20 }, (_, i) => client.watch(`k${i}`));
@@ -108,7 +108,7 @@ it('shares one stream among watches, where an unread one blocks no other', async
   for (let i = 1; i <= 7; i++) expect((await unread.next()).value?.version).toBe(i);
 });
 
-it('keeps a mirror and a lock across compaction', async () => {
+it('after a compaction during an outage, a mirror catches up and only a deleted lock is reported lost', async () => {
   const { url, relay, direct, client } = await setUp({ seed: { a: '1', b: '1', c: '1' } });
   const [kept, lost] = [await client.lock('kept'), await client.lock('lost')];
   const changes: string[] = [];
@@ -128,7 +128,7 @@ it('keeps a mirror and a lock across compaction', async () => {
   expect(kept.signal.aborted).toBe(false);
 });
 
-it('fails a watch and relists a mirror when the revision goes backwards', async () => {
+it("a watch fails and a mirror reloads when the store's revision goes backwards", async () => {
   const { relay, client } = await setUp();
   const restored = await setUp({ seed: { old: '1' } });
   for (const name of 'abc') await client.put(name, '');
@@ -140,7 +140,7 @@ it('fails a watch and relists a mirror when the revision goes backwards', async 
   await expect.poll(() => mirror.entries()).toEqual([['old', '1']]);
 });
 
-it('syncs its endpoints from the member list', async () => {
+it('the client syncs its endpoints from the member list', async () => {
   const { url, relay } = await setUp();
   await using client = connect(relay.url, { syncIntervalMs: 20 });
   const watcher = client.watch('a');
@@ -151,7 +151,7 @@ it('syncs its endpoints from the member list', async () => {
   expect((await watcher.next()).value?.value).toBe('1');
 });
 
-it('does not overflow timers with a long TTL or timeout', async () => {
+it('the client does not overflow timers with a long TTL or timeout', async () => {
   const { client } = await setUp();
   using warn = vi.spyOn(process, 'emitWarning');
   const lease = await client.lease(9_000_000_000);
@@ -160,7 +160,7 @@ it('does not overflow timers with a long TTL or timeout', async () => {
   expect(warn).not.toHaveBeenCalled();
 });
 
-it('sets no fake timer and ignores a fake Date', async () => {
+it('the client is unaffected by fake timers and a fake Date', async () => {
   const { url, relay, client } = await setUp();
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
@@ -173,7 +173,7 @@ it('sets no fake timer and ignores a fake Date', async () => {
   expect([await client.get('a'), lock.signal.aborted]).toEqual(['1', false]);
 });
 
-it('accepts bytes and signals from another realm', async () => {
+it('the client accepts byte arrays and abort signals from another JavaScript realm', async () => {
   const { client } = await setUp();
   const bytes: Uint8Array = runInNewContext('Uint8Array.of(97)');
   const foreign = Object.assign(new EventTarget(), { aborted: false });
@@ -186,7 +186,7 @@ it('accepts bytes and signals from another realm', async () => {
   await expect(next).rejects.toMatchObject({ name: 'AbortError' });
 });
 
-it('converts any key to text and back', () => {
+it('the client converts any key to text and back', () => {
   const random = seededRandom(1);
   const parts = [...'a\0\x80\xb2\xbf\xc2\xe0\xed\xf0\xf4\xff', keyOf('é'), keyOf('💀')];
   for (let i = 0; i < 2000; i++) {
@@ -206,12 +206,12 @@ it.each<[string, (client: EtcdClient) => unknown]>([
   ['a comparison must be', () => key('a').version('>=' as never, 1)],
   ['permission type must be', ({ auth }) => auth.grantPermission('r', 'rw' as never, 'a')],
   ['cannot be stored as JSON', (client) => client.putJson('a', undefined)],
-])('rejects an invalid argument with "%s"', async (message, call) => {
+])('the client rejects an invalid argument with "%s"', async (message, call) => {
   await using client = connect('http://127.0.0.1:1');
   await expect(async () => call(client)).rejects.toThrow(message);
 });
 
-it('accepts a response as a request, and negative numbers where etcd does', async () => {
+it('the client accepts a response object as a request, and negative limits, revisions and versions', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });
   const { client } = etcd;
   await client.rpc.leaseRevoke(await client.rpc.leaseGrant({ ttl: 60 }));
@@ -220,7 +220,7 @@ it('accepts a response as a request, and negative numbers where etcd does', asyn
   expect((await client.txn().if(key('b').version('>', -1)).commit()).succeeded).toBe(true);
 });
 
-it('accepts revisions as decimal text, and null or undefined for an unused option', async () => {
+it('the client accepts revisions as decimal text, and null or undefined for an unused option', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });
   const { client } = etcd;
   const [two, none] = ['2' as never, null as never];

@@ -10,13 +10,13 @@ async function learnersAfterWaiting(cluster: EtcdCluster): Promise<number> {
   return members.filter(({ isLearner }) => isLearner).length;
 }
 
-it('does not promote learners without the flag', async () => {
+it('the leader does not promote learners if auto-promotion is disabled', async () => {
   await using cluster = await startCluster(1, { time: 'manual' });
   await cluster.addMember({ isLearner: true });
   expect(await learnersAfterWaiting(cluster)).toBe(1);
 });
 
-it('promotes a learner only once it has caught up', async () => {
+it('auto-promotion promotes a learner only once it has caught up', async () => {
   await using cluster = await startCluster(1, PROMOTING);
   const { client } = cluster.member('m1');
   // With this much history, one missing entry is within etcd's own 90 % rule.
@@ -30,7 +30,7 @@ it('promotes a learner only once it has caught up', async () => {
   expect(await learner.dump()).toEqual({ key: 'new' });
 });
 
-it('does not promote a learner that has the whole log but is down', async () => {
+it('auto-promotion does not promote a learner that has the whole log but is down', async () => {
   await using cluster = await startCluster(1, PROMOTING);
   const { name } = await cluster.addMember({ isLearner: true });
   await cluster.crash(name);

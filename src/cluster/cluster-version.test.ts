@@ -24,7 +24,7 @@ const census = (cluster: string | null, ...servers: (string | null)[]): Reported
 });
 const SILENT = null;
 
-describe('the request form (v2 or v3)', () => {
+describe('the request format (v2 or v3) for cluster updates', () => {
   it.each([
     ['v3', census(null)],
     ['v3', census(null, '3.7.0', '3.5.9')],
@@ -36,12 +36,12 @@ describe('the request form (v2 or v3)', () => {
     ['v3', census('3.5.0', SILENT)],
     [null, census(null, '3.7.5', SILENT)],
     [null, census('3.0.0', '3.7.5', SILENT)],
-  ])('is %s for %j', (form, members) => {
+  ])('is %s when the cluster and member versions are %j', (form, members) => {
     expect(formFor(members)).toBe(form);
   });
 });
 
-describe('the version to set', () => {
+describe('the cluster version that the leader proposes', () => {
   it.each([
     ['3.7.5', census(null)],
     ['3.6.4', census(null, '3.7.5', '3.6.4')],
@@ -53,12 +53,12 @@ describe('the version to set', () => {
     [null, census('3.7.0', '3.7.5')],
     [null, census('3.7.0', '3.6.4')],
     [null, census('3.4.0', '3.4.23')],
-  ])('is %s for %j', (text, members) => {
+  ])('is %s when the current cluster and member versions are %j', (text, members) => {
     expect(versionFor(members)).toEqual(version(text));
   });
 });
 
-describe('the version to set during a downgrade', () => {
+describe('choosing the cluster version during a downgrade', () => {
   it.each([
     ['3.6.0', census('3.7.0', '3.7.5')],
     [null, census('3.6.0', '3.6.14')],
@@ -66,7 +66,7 @@ describe('the version to set during a downgrade', () => {
     [null, census(null, '3.7.5')],
     ['cluster-version', census('3.8.0', '3.7.5')],
     ['minimal-server-version', census('3.7.0', '3.6.14')],
-  ])('to 3.6 is %s for %j', (expected, members) => {
+  ])('to 3.6 returns %s when the current cluster and member versions are %j', (expected, members) => {
     const found = downgradedVersionFor(members, '3.6.0');
     expect('version' in found ? found.version : found.name).toEqual(
       expected?.startsWith('3') === true ? version(expected) : expected,
@@ -159,7 +159,7 @@ async function publish(
   return form !== null;
 }
 
-it('waits for the initial members before it chooses v2 or v3 to publish attributes', async () => {
+it('a member waits for the other initial members before it chooses v2 or v3 to publish its attributes', async () => {
   says(2, '3.4.23');
   const { members } = replica.state;
   replica.state.members = { ...members, list: () => [] };
@@ -173,7 +173,7 @@ it.each([
   { hasData: true, jointChanges: true, expected: [] },
   { hasData: false, jointChanges: true, expected: [set('3.7.0')] },
   { hasData: true, jointChanges: false, expected: [set('3.7.0')] },
-])('stays at version 3.4 only with v2 data and no newer Go member: %j', async (row) => {
+])('the cluster version stays at 3.4 only if v2 data exists and no member runs a newer Go etcd (case %j)', async (row) => {
   const response = { server: '3.7.5', cluster: '3.4.0', jointChanges: row.jointChanges };
   const state = { ...replica.state, clusterVersion: '3.4.0', v2: { hasData: row.hasData } };
   const peers = { version: async () => response };
@@ -214,7 +214,7 @@ describe('the leader', () => {
     expect(asked).toHaveLength(2);
   });
 
-  it('is the only member that polls versions', async () => {
+  it('is the only member that polls its peers for their versions', async () => {
     replica.isLeader = false;
     await tick(newClusterVersion(), 5000);
     expect(asked).toEqual([]);
@@ -234,7 +234,7 @@ describe('the leader', () => {
     expect(proposed.at(-1)).toEqual(set('3.7.0'));
   });
 
-  it('proposes in the v2 form with a 3.4 member', async () => {
+  it('proposes the cluster version as a v2 request if a member runs etcd 3.4', async () => {
     says(2, '3.4.23');
     says(3, '3.5.9');
     await tick(newClusterVersion(), 100);
@@ -262,7 +262,7 @@ describe('the leader', () => {
     ]);
   });
 
-  it('lowers the version for a downgrade, and raises it when that is cancelled', async () => {
+  it('lowers the cluster version for a downgrade, and raises it when the downgrade is cancelled', async () => {
     says(2, '3.7.5');
     says(3, '3.7.0');
     const { log, lines } = recordedLog();
@@ -315,7 +315,7 @@ describe('the leader', () => {
     ]);
   });
 
-  it('tolerates a failed proposal, but propagates other errors', async () => {
+  it('tolerates a failed cluster version proposal, but propagates other errors', async () => {
     says(2, '3.7.5');
     says(3, '3.7.5');
     verdict = errors.timeout;
@@ -338,7 +338,7 @@ describe('the leader', () => {
     expect(asked).toEqual(['http://10.0.0.8:2380 1000', 'http://10.0.0.2:2380 1000']);
   });
 
-  it('of a single-member cluster proposes once despite a concurrent tick', async () => {
+  it('of a single-member cluster proposes the cluster version only once, despite a concurrent timer tick', async () => {
     replica.state.members.list = () => [member(1n)];
     const versions = newClusterVersion();
     await Promise.all([versions.tick(100), versions.decide(), versions.decide()]);
@@ -357,7 +357,7 @@ describe('publishing member attributes', () => {
     expect(proposed).toEqual([{ kind: 'clusterMemberAttrSet', value }]);
   });
 
-  it('uses the v2 form with 3.4 members, even unresponsive ones', async () => {
+  it('uses a v2 request if members run etcd 3.4, even if they do not respond', async () => {
     const older = { kind: 'normal', value: { case: 'clusterMemberAttrSet', value } };
     says(2, '3.4.23');
     expect(await publish(newClusterVersion(), attributes)).toBe(true);
@@ -376,7 +376,7 @@ describe('publishing member attributes', () => {
     expect(proposed).toEqual([{ kind: 'clusterMemberAttrSet', value }]);
   });
 
-  it('polls the remotes when joining', async () => {
+  it("polls the existing cluster's peers for their versions while a joining member's own list is empty", async () => {
     replica.state.members.list = () => [];
     const remotes = [member(1n), member(2n)].map((each) => ({
       id: each.id,

@@ -203,7 +203,7 @@ describe('the compaction hash check', () => {
     compactions = [compaction(20, 2, 10), compaction(30, 3, 20), compaction(40, 4, 30)];
   });
 
-  it('compares newest first until all peers have the hash, and skips checked hashes', async () => {
+  it('compares hashes newest first until all peers confirm one, and does not recheck a confirmed hash', async () => {
     answers = [
       at({ 40: told(50, 4, 30), 30: told(50, 3, 20) }),
       at({ 40: told(50, 9, 20), 30: told(50, 3, 20) }),
@@ -232,7 +232,7 @@ describe('the compaction hash check', () => {
     expect(lines.at(-1)).toMatchObject({ 'number-of-hashes-checked': 1 });
   });
 
-  it('raises the alarm for the minority', async () => {
+  it("raises the CORRUPT alarm for members whose hash differs from the majority's", async () => {
     answers = [at({ 40: told(50, 4, 30) }), at({ 40: told(50, 9, 30) })];
     const { check, lines } = start();
     await check.compactions();
@@ -250,14 +250,14 @@ describe('the compaction hash check', () => {
     });
   });
 
-  it('raises the alarm for the leader if it is in the minority', async () => {
+  it("raises the CORRUPT alarm for the leader if its hash differs from the majority's", async () => {
     answers = [at({ 40: told(50, 9, 30) }), at({ 40: told(50, 9, 30) })];
     const { check } = start();
     await check.compactions();
     expect(raised).toEqual([1n]);
   });
 
-  it('raises the alarm for the whole cluster without a majority', async () => {
+  it('raises the CORRUPT alarm for the whole cluster if no hash has a majority', async () => {
     answers = [at({ 40: told(50, 9, 30) }), at({ 40: told(50, 8, 30) })];
     const { check, texts } = start();
     await check.compactions();

@@ -68,7 +68,7 @@ const HISTORIES = ['', 'a', 'b', 'aa', 'ab', 'aab'];
 const lags = (all: string): Store[] =>
   [...`${all}.`].map((_, n) => ({ writes: all.slice(0, n), pending: all.slice(n) }));
 
-describe.each([undefined, '3.4.23'])('with peers of version %s', (version) => {
+describe.each([undefined, '3.4.23'])('comparing data with peers of version %s', (version) => {
   const peer = (store: Store): Store => ({ ...store, ...(version && { version }) });
 
   it('does not report replication lag as a data difference', async () => {
@@ -80,7 +80,7 @@ describe.each([undefined, '3.4.23'])('with peers of version %s', (version) => {
     }
   });
 
-  it('outvotes a member only if both peers agree on a different history', async () => {
+  it("finds a member's data divergent only if both peers agree on a different history", async () => {
     for (const [a, b, c] of HISTORIES.flatMap((x) =>
       HISTORIES.flatMap((y) => HISTORIES.map((z) => [x, y, z] as const)),
     )) {
@@ -101,11 +101,11 @@ it.each<[string, Store, Store, string]>([
   ['a compaction to 0', { writes: 'ab' }, { writes: 'ab', compactRevision: 0 }, 'unknown'],
   ['a URL that leads back to it', { writes: 'a' }, { writes: 'a', memberId: 0n }, 'unreachable'],
   ['a member of another cluster', { writes: 'a' }, { writes: 'b', clusterId: 2n }, 'unreachable'],
-])('draws no conclusion from %s', async (_, own, other, result) => {
+])('a data comparison with a peer is inconclusive given %s', async (_, own, other, result) => {
   expect((await compare([own, other])).results).toEqual([result]);
 });
 
-it('draws no conclusion from the stored hash of a compaction to 0', async () => {
+it('a data comparison draws no conclusion from the stored hash of a compaction at revision 0', async () => {
   const hashKv = async (_: string, revision: number) => {
     if (revision > 0) throw errors.futureRev;
     return { revision: 2, hash: EMPTY_HASH, compactRevision: -1 };
@@ -115,7 +115,7 @@ it('draws no conclusion from the stored hash of a compaction to 0', async () => 
   ]);
 });
 
-it('does not count a learner towards a quorum', async () => {
+it('a data comparison does not count a learner towards a quorum', async () => {
   const stores = [{ writes: 'a' }, { writes: 'b' }, { writes: 'b', isLearner: true }];
   expect(await compare(stores)).toEqual({ results: ['different', 'different'], quorum: null });
 });
@@ -123,24 +123,24 @@ it('does not count a learner towards a quorum', async () => {
 it.each([
   [2, 3],
   [3, 2],
-])('treats compact revisions %d and %d as a data difference', async (own, other) => {
+])("a data comparison reports a difference if the local compact revision is %d and the peers' is %d", async (own, other) => {
   const stores = [own, other, other].map((compactRevision) => ({ writes: 'ab', compactRevision }));
   expect((await compare(stores)).quorum).toEqual([1n, 2n]);
 });
 
-it('lets a sole voter outvote a learner only if it lists the learner as a member', async () => {
+it('in a data comparison, a sole voter overrules a learner only if it lists the learner as a member', async () => {
   const learner = { writes: 'a', isLearner: true };
   expect((await compare([learner, { writes: '' }])).quorum).toEqual([1n]);
   expect((await compare([learner, { writes: '', members: [] }])).quorum).toBeNull();
 });
 
-it('counts a peer once if it responds at the addresses of two members', async () => {
+it('a data comparison counts a peer once if it responds at the addresses of two members', async () => {
   const odd = { writes: 'b', memberId: 1n };
   const results = ['different', 'unreachable'];
   expect(await compare([{ writes: 'a' }, odd, odd])).toEqual({ results, quorum: null });
 });
 
-it('counts a replacement peer whose member ID is not known locally', async () => {
+it('a data comparison counts a peer towards the quorum even if it responds with an unknown member ID', async () => {
   const stores = [{ writes: 'a' }, { writes: 'b', memberId: 1n }, { writes: 'b', memberId: 9n }];
   expect((await compare(stores)).quorum).toEqual([1n, 2n]);
 });

@@ -59,7 +59,7 @@ function start(intervalMs = 5000) {
 
 const cancelled = { kind: 'downgradeInfoSet', value: { enabled: false, ver: '' } };
 
-it('finishes a downgrade at the next check once all members run the target version', async () => {
+it('the leader finishes a downgrade at the next check once all members run the target version', async () => {
   answers = ['3.7.1', '3.7.0'];
   const { lines, pass } = start();
   await pass(5000);
@@ -71,7 +71,7 @@ it('finishes a downgrade at the next check once all members run the target versi
   ]);
 });
 
-it('keeps the downgrade while a member runs another version or does not respond', async () => {
+it('a downgrade stays enabled while a member does not run the target version or does not respond', async () => {
   answers = ['3.7.1', '3.8.2'];
   const { lines, pass } = start();
   await pass(5100);
@@ -90,7 +90,7 @@ it('keeps the downgrade while a member runs another version or does not respond'
   expect(proposed).toEqual([]);
 });
 
-it('polls no peer without a downgrade, on a follower, or with the check disabled', async () => {
+it('the downgrade check polls no peer if it is disabled, runs on a follower, or finds no downgrade', async () => {
   const { pass } = start();
   replica.isLeader = false;
   await pass(6000);
@@ -101,7 +101,7 @@ it('polls no peer without a downgrade, on a follower, or with the check disabled
   expect(looks).toBe(0);
 });
 
-it('tolerates a failed proposal, but propagates other errors', async () => {
+it('the downgrade check tolerates a failed proposal, but propagates other errors', async () => {
   const { lines, pass } = start();
   verdict = errors.timeout;
   await pass(5100);
@@ -112,7 +112,7 @@ it('tolerates a failed proposal, but propagates other errors', async () => {
   expect(bugs).toEqual([verdict]);
 });
 
-it.each(['poll', 'proposal'] as const)('does not delay a shutdown during its %s', async (step) => {
+it.each(['poll', 'proposal'] as const)('the downgrade check does not delay a shutdown during its %s', async (step) => {
   waits[step] = new Promise(() => {});
   const { pass, periodic } = start();
   await pass(5100);
@@ -121,7 +121,7 @@ it.each(['poll', 'proposal'] as const)('does not delay a shutdown during its %s'
   expect(bugs).toEqual([]);
 });
 
-it('does not finish a downgrade that replaced the one it polled for', async () => {
+it('the downgrade check does not finish a new downgrade that began while it was polling peers', async () => {
   let respond = (): void => {};
   waits.poll = new Promise((resolve) => {
     respond = resolve;

@@ -281,7 +281,7 @@ describe('joining an existing cluster', () => {
       expect(downgradeRequests()).toEqual([]);
     });
 
-    it('asks the only voter if the joiner is a learner', async () => {
+    it('asks the only voter for the downgrade status if the joining member is a learner', async () => {
       setMembers(member(ID2, 2), member(NEW_ID, 1, { isLearner: true }));
       downgrades.set(url(2), true);
       expect(await problemOf(two)).toBe(incompatible);
@@ -289,7 +289,7 @@ describe('joining an existing cluster', () => {
     });
 
     it.each(['2.3.0', '3.8.0', '3.9.0'])(
-      'still rejects the cluster version %s',
+      'rejects the incompatible cluster version %s',
       async (cluster) => {
         setMembers(member(ID2, 2), member(NEW_ID, 1));
         versions.set(url(2), { server: cluster, cluster });
@@ -308,7 +308,7 @@ describe('joining an existing cluster', () => {
       await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
     });
 
-    it('uses the full timeout if it can join only during a downgrade', async () => {
+    it('requests the downgrade status with the full timeout if only a downgrade would permit the join', async () => {
       versions.delete(url(3));
       versions.set(url(2), { server: '3.8.0', cluster: '3.8.0' });
       downgrades.set(url(2), true);

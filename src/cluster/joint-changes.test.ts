@@ -49,7 +49,7 @@ const disconnect = (...ids: number[]): void => {
 };
 
 describe('joint membership changes', () => {
-  it('are one entry, and apply atomically', async () => {
+  it('are proposed as one log entry, and apply atomically', async () => {
     const members = await joint()([remove(3), promote(4), add(5000)]);
     expect(cluster.joint).toEqual(['conf-change-v2 auto']);
     expect(members.filter(({ isLearner }) => isLearner)).toEqual([]);
@@ -97,7 +97,7 @@ describe('joint membership changes', () => {
     await expect(joint()(all)).rejects.toBe(errors.memberNotEnoughStarted);
   });
 
-  it('replace most voters only by running members, even without the strict check', async () => {
+  it('may replace a majority of voters only with running members, even without --strict-reconfig-check', async () => {
     const steps = [add(5000), remove(1), remove(2)];
     await expect(joint(false)(steps)).rejects.toBe(errors.memberNotEnoughStarted);
     expect(cluster.joint).toEqual([]);

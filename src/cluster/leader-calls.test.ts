@@ -106,7 +106,7 @@ describe('a call forwarded to the leader', () => {
     expect(ended()).toBe('http://127.0.0.1:10003');
   });
 
-  it('fails on a final error, and is retried on any other', async () => {
+  it('fails on a non-retryable error, and is retried after any other error', async () => {
     cluster.lead = memberId(2);
     there = refuse(errors.leaseNotFound);
     await expect(call([errors.leaseNotFound]).promise).rejects.toBe(errors.leaseNotFound);

@@ -84,7 +84,7 @@ describe('leadership transfer at shutdown', () => {
     await expect(transfer().transferBeforeStop()).rejects.toBe(errors.unhealthy);
   });
 
-  it('then waits 100 ms for late writes if a Go etcd member is connected', async () => {
+  it('waits 100 ms after the transfer for late writes if a Go etcd member is connected', async () => {
     cluster.runsEtcd.add(memberId(3));
     let isDone = false;
     const stopping = transfer()

@@ -116,7 +116,7 @@ describe('a lease checkpoint', () => {
     expect(told[0]).toEqual([{ id: 1n, remainingTtl: 0 }]);
   });
 
-  it('leaves out a lease that is renewed while an earlier entry is proposed', async () => {
+  it('omits a lease that is renewed while the previous batch of checkpoints is being proposed', async () => {
     const many = limits.leaseCheckpointsPerEntryMax + 2;
     const { lessor } = services.member.state;
     for (let i = 1; i <= many; i++) lessor.grant(id(i), 1000);

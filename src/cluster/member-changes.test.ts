@@ -76,13 +76,13 @@ describe('adding a member', () => {
     [['http://a:1/x']],
     [['http://a:1', '::']],
     [['a:1']],
-  ])('rejects the invalid URLs %j first', async (urls) => {
+  ])('rejects the invalid peer URLs %j before it checks the quorum', async (urls) => {
     disconnect(2, 3);
     await expect(changes().add(urls, false)).rejects.toBe(errors.memberBadUrls);
     expect(cluster.proposed).toEqual([]);
   });
 
-  it('first requires a quorum of the new voters to have started', async () => {
+  it('is rejected if the started members would not form a quorum of the enlarged cluster', async () => {
     cluster = await FakeCluster.of(2);
     addUnstarted(3);
     // Two of three have started; a fourth needs three.
@@ -132,7 +132,7 @@ describe('adding a member', () => {
     expect(cluster.proposed).toHaveLength(possible ? 1 : 0);
   });
 
-  it('counts connections that have lasted more than five seconds', async () => {
+  it('counts a peer towards the quorum once it has been connected for more than five seconds', async () => {
     cluster.active.set(memberId(2), nowMs - 5000);
     await expect(changes().add([URL_4], true)).rejects.toBe(errors.unhealthy);
     expect(lines[0]).toMatchObject({
@@ -163,7 +163,7 @@ describe('adding a member', () => {
 });
 
 describe('removing a member', () => {
-  it('proposes an entry without context', async () => {
+  it('proposes a remove-node configuration change with an empty context', async () => {
     await changes().remove(memberId(3));
     expect(cluster.proposed).toEqual([
       { type: 'remove-node', nodeId: 3n, context: new Uint8Array() },

@@ -9,11 +9,11 @@ it.each(
       false,
     ]),
   ].flat(),
-)('etcd %s has older permission rules: %s', (version, isOlder) => {
+)('hasOlderAuthRules for etcd version "%s" returns %s', (version, isOlder) => {
   expect(hasOlderAuthRules(String(version))).toBe(isOlder);
 });
 
-it('counts an outdated peer while auth is on, until it is upgraded or removed', async () => {
+it('a peer with outdated permission rules is reported while auth is on, until it is upgraded or removed', async () => {
   const peer = { id: 2n, peerUrls: ['down', 'up'] };
   const state = { enabled: false, sinceMs: 1 as number | null, server: '3.5.16', members: [peer] };
   const members = { list: () => state.members, get: () => state.members[0] ?? null };

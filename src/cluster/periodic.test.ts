@@ -22,7 +22,7 @@ function start(intervalMs: number) {
   return { periodic, runs, bugs, pass };
 }
 
-it('runs at its interval, one run at a time', async () => {
+it('a periodic task runs at its interval, and its runs never overlap', async () => {
   const { runs, pass } = start(1000);
   await pass(1000);
   expect(runs).toHaveLength(0);
@@ -35,13 +35,13 @@ it('runs at its interval, one run at a time', async () => {
   expect(runs).toHaveLength(2);
 });
 
-it('never runs without an interval', async () => {
+it('a periodic task never runs without an interval', async () => {
   const { runs, pass } = start(0);
   await pass(5000);
   expect(runs).toHaveLength(0);
 });
 
-it('propagates the error of a run', async () => {
+it('a periodic task propagates the error of a run', async () => {
   const { runs, bugs, pass } = start(1000);
   await pass(1100);
   runs[0]?.fail('bug');
@@ -49,7 +49,7 @@ it('propagates the error of a run', async () => {
   expect(bugs).toEqual(['bug']);
 });
 
-it('aborts the current run on close, and waits for it', async () => {
+it('closing a periodic task aborts its current run and waits for that run to finish', async () => {
   const { periodic, runs, bugs, pass } = start(1000);
   await pass(1100);
   let isClosed = false;

@@ -75,10 +75,10 @@ function deviation({ args, env = {}, file, log = [] }: Recorded): string | null 
   return null;
 }
 
-describe('recorded runs of etcd 3.7.1', () => {
+describe('the comparison with recorded command lines of etcd 3.7.1', () => {
   const compared = recorded.filter((each) => deviation(each) === null);
 
-  it('skips only a few recordings', () => {
+  it('covers more than 250 recordings and skips fewer than 20', () => {
     expect(recorded.length - compared.length).toBeLessThan(20);
     expect(compared.length).toBeGreaterThan(250);
   });
@@ -134,7 +134,7 @@ describe('settings table', () => {
   });
 });
 
-describe('command line', () => {
+describe('the command-line parser', () => {
   it.each([
     ['discovery-fallback', 'proxy', { discoveryFallback: 'exit' }],
     ['v2-deprecation', 'not-yet', { v2Deprecation: 'write-only' }],
@@ -192,7 +192,7 @@ describe('command line', () => {
     expect(lines[3]).toMatch(/^Go OS\/Arch: \w+\/\w+$/);
   });
 
-  it('lists every flag of the table in the help', () => {
+  it('lists every flag of the settings table in --help', () => {
     const result = run(['-h']);
     const help = result.kind === 'print' ? result.stdout : '';
     expect(help).toMatch(/^Commands:\n {2}dev +\S/);
@@ -230,7 +230,7 @@ describe('command line', () => {
     expect(warnings.map((n) => n.msg).join()).toMatch(/is not a setting of etcd 3\.7: /);
   });
 
-  it('maps the old corruption check to its gate', () => {
+  it('maps --experimental-initial-corrupt-check to the InitialCorruptCheck feature gate', () => {
     const { featureGates } = config(['--experimental-initial-corrupt-check=true']);
     expect(gateEnabled(featureGates, 'InitialCorruptCheck')).toBe(true);
   });
@@ -241,7 +241,7 @@ describe('command line', () => {
     expect(run(['--discovery-proxy=http://x'])).toMatchObject({ kind: 'print', exitCode: 2 });
   });
 
-  it.each(["proxy: 'on'", 'discovery: http://x'])('only warns of %s in a file', (file) => {
+  it.each(["proxy: 'on'", 'discovery: http://x'])('accepts the removed setting "%s" in a configuration file, with a warning', (file) => {
     const warning = { level: 'warn', msg: expect.stringContaining('no effect any more') };
     expect(run([], { file })).toMatchObject({
       kind: 'run',
@@ -275,7 +275,7 @@ describe('environment', () => {
   });
 });
 
-describe('configuration file', () => {
+describe('the configuration file parser', () => {
   const pigsty = `
 # etcd.conf
 name: etcd-1
@@ -303,7 +303,7 @@ peer-transport-security:
 #enable-v2: yes
 `;
 
-  it('reads a deployed file', () => {
+  it("reads the settings of a typical deployment's file", () => {
     expect(config([], { file: pigsty })).toMatchObject({
       name: 'etcd-1',
       dataDir: '/data/etcd',
@@ -378,7 +378,7 @@ peer-transport-security:
   });
 });
 
-describe('default host', () => {
+describe("the machine's default host address", () => {
   it('replaces default advertise hosts of a member that listens on 0.0.0.0', () => {
     const args = ['--name=a', '--listen-peer-urls=http://0.0.0.0:3380'];
     const result = parseCommandLine(args, {}, () => '', {

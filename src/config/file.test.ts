@@ -21,7 +21,7 @@ function logged(fields: object) {
 
 const TLS = 'name: a\nclient-transport-security:\n  cert-file: crt\n';
 
-it.each(Object.entries(SAVED_AS))('reads a file saved with %s', (_, save) => {
+it.each(Object.entries(SAVED_AS))('the configuration parser reads a file saved with %s', (_, save) => {
   const config = { dataDir: 'données', certFile: 'crt', clientCertAuth: true };
   const text = `# comment\ndata-dir: données\n${TLS}  client-cert-auth: yes\n`;
   expect(read(save(text))).toMatchObject({ config });
@@ -44,7 +44,7 @@ it.each([
   ['```', 'remove the Markdown code fence'],
   ['// note', 'comments start with #'],
   ['---\ndata-dir: d', 'a second YAML document'],
-])('refuses %j with file, line and cause', (line, cause) => {
+])('the configuration parser refuses the content %j, and names the file, line and cause', (line, cause) => {
   const error = expect.stringContaining(`${path}: line 4: ${cause}`);
   expect(read(`${TLS}${line}\n`)).toMatchObject({ exitCode: 1, notes: logged({ error }) });
 });
@@ -53,31 +53,31 @@ it.each([
   ['line 2: invalid UTF-8; save the file as UTF-8', Buffer.from('#\nname: é\n', 'latin1')],
   ['UTF-32 is not supported; save the file as UTF-8', Buffer.from('fffe000023000000', 'hex')],
   ['the file is larger than the limit of 1 MiB', Buffer.alloc(2 ** 20 + 1, '#')],
-])('reports %s', (cause, content) => {
+])('an unreadable configuration file causes exit code 1 and the error "%s"', (cause, content) => {
   const notes = logged({ error: `${path}: ${cause}` });
   expect(read(content)).toMatchObject({ exitCode: 1, notes });
 });
 
 it.each(['e1', '.', '010', '1.10', '1e3', '0x1F', '1_000', '+1', '.inf', '12:30', '2024-01-02'])(
-  'keeps the spelling of %s',
+  'a string setting keeps the unquoted YAML value %s exactly as written',
   (text) => {
     const config = { name: text, logOutputs: [text] };
     expect(read(`name: ${text}\nlog-outputs: [${text}]\n`)).toMatchObject({ config });
   },
 );
 
-it('reads the single log-output of etcd 3.3', () => {
+it("the configuration parser accepts etcd 3.3's single-valued log-output setting", () => {
   expect(read('log-output: stdout\n')).toMatchObject({ config: { logOutputs: ['stdout'] } });
 });
 
-it('follows anchors and merge keys, and ignores the case of block names', () => {
+it('the configuration parser follows YAML anchors and merge keys, and ignores the case of section names', () => {
   const text = `Client-Transport-Security: &tls {cert-file: a, key-file: b}
 peer-transport-security: {key-file: c, <<: *tls}\n---\n`;
   const config = { certFile: 'a', keyFile: 'b', peerCertFile: 'a', peerKeyFile: 'c' };
   expect(read(text)).toMatchObject({ config });
 });
 
-it('warns about misspelled and repeated settings', () => {
+it('the configuration parser warns about misspelled and repeated settings', () => {
   const result = read(`${TLS}  client-cert-auht: true\nname: b\n`);
   const setting = 'client-transport-security.client-cert-auht';
   expect(result).toMatchObject({

@@ -9,6 +9,6 @@ it.each([
   ['"\\q"', null],
   ['"\\X41"', null],
   ['"\\U0041"', null],
-])('unquotes %s as strconv.Unquote does', (quoted, text) => {
+])("the string literal %s is unquoted or rejected as by Go's strconv.Unquote", (quoted, text) => {
   expect(goUnquote(quoted)).toBe(text);
 });

@@ -14,13 +14,13 @@ function read(content: string | Buffer) {
   return readKeyFile(path);
 }
 
-it.each(Object.entries(SAVED_AS))('reads a file saved with %s', (_, save) => {
+it.each(Object.entries(SAVED_AS))('the key file parser reads a file saved with %s', (_, save) => {
   const pairs = Object.entries({ é: 'a\u00a0b', bytes: Buffer.of(255) });
   expect(read(save('é: a\u00a0b\nbytes:\n  base64: /w==\n'))).toEqual(pairs);
   expect(read(save('{\n\t"é": "a\u00a0b",\n\t"bytes": {"base64": "/w=="}\n}\n'))).toEqual(pairs);
 });
 
-it('keeps the spelling and order of keys', () => {
+it('the key file parser keeps the spelling and order of keys', () => {
   const keys = ['010', '10', '2', '1.10', '1e3', '0x1F', 'True', 'null', '~', '<<', '__proto__'];
   const pairs = keys.map((key) => [key, 'v']);
   expect(read(keys.map((key) => `${key}: v\n`).join(''))).toEqual(pairs);
@@ -46,23 +46,23 @@ it.each([
   ['"": "2"', 'a key must not be empty'],
   ['“b”: “2”', 'typographic quotation mark'],
   ['\u00a0"b": "2"', 'no-break or invisible space'],
-])('refuses %s', (entry, cause) => {
+])('the key file parser refuses the invalid entry %s, and says why', (entry, cause) => {
   expect(() => read(`"a": "1"\n${entry}\n`)).toThrow(`${path}: line 2: ${cause}`);
   expect(() => read(`{"a": "1",\n${entry}}`)).toThrow(`${path}: line 2: ${cause}`);
 });
 
-it.each(['+/8=', '+/8', '-_8', '+/\\n8='])('reads the base64 %s', (text) => {
+it.each(['+/8=', '+/8', '-_8', '+/\\n8='])('the key file parser decodes the base64 variant %s', (text) => {
   expect(read(`{"a": {"base64": "${text}"}}`)).toEqual([['a', Buffer.of(251, 255)]]);
 });
 
-it('refuses a JavaScript comment, a legacy encoding and every truncation of a JSON file', () => {
+it('the key file parser refuses a JavaScript comment, a legacy encoding and every truncation of a JSON file', () => {
   expect(() => read('{\n// note\n"a": "1"}')).toThrow('line 2: an unquoted key');
   expect(() => read(Buffer.from('a: é', 'latin1'))).toThrow('line 1: invalid UTF-8');
   const text = '{"a": "1\\n", "b": {"base64": "AA=="}}';
   for (let end = 0; end < text.length; end++) expect(() => read(text.slice(0, end))).toThrow(path);
 });
 
-it('refuses files beyond the limits without parsing them', () => {
+it('a key file that exceeds the size limits is refused before it is parsed', () => {
   expect(() => read('a: b\n'.repeat(500_001))).toThrow('the limit of 16 MiB or 500000 lines');
   truncateSync(path, KEY_FILE_BYTES_MAX + 1);
   expect(() => readKeyFile(path)).toThrow('larger than the limit of 500 MiB');
@@ -75,16 +75,16 @@ it.each([
   ['a YAML set', `{${'b,'.repeat(500_000)}}`, 'too many list items'],
   ['brackets', ']'.repeat(1_000_000), 'too many list items'],
   ['a YAML mapping', `{${'b: ,'.repeat(1_000_001)}}`, 'YAML is limited to 1000000 keys'],
-])('refuses one long line with %s without parsing it', (_, text, cause) => {
+])('a key file of one long line with %s is refused before it is parsed', (_, text, cause) => {
   expect(() => read(text)).toThrow(`line 1: ${cause}`);
 });
 
-it('reads many keys from one line of YAML', () => {
+it('the key file parser reads many keys from one line of YAML', () => {
   const entries = Array.from({ length: 20_000 }, (_, i) => `'k${i}': 'v'`);
   expect(read(`{${entries.join(', ')}}`)).toHaveLength(entries.length);
 });
 
-it('validates an object like a file', () => {
+it('a seed object is decoded and validated by the same rules as a key file', () => {
   expect(pairsOfObject({ a: { base64: '/w' } }, 'seed')).toEqual([['a', Buffer.of(255)]]);
   expect(() => pairsOfObject({ a: 1 }, 'seed')).toThrow('seed: the value of a must be text');
   expect(() => pairsOfObject(new Map([['a', '1']]), 'seed')).toThrow('must be a plain object');

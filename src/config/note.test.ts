@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { createLog } from '../log/lines.ts';
 import { note, writeNotes } from './note.ts';
 
-it('writes each note to its log, in order', () => {
+it('writeNotes writes each startup message to the default or the configured logger, in order', () => {
   const lines: string[] = [];
   const logTo = (name: string, level: 'info' | 'warn') =>
     createLog({

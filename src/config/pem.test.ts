@@ -9,27 +9,27 @@ const [a = '', b = '', c = ''] = [100, 96, 98].map((size) =>
 );
 const read = (input: Buffer | string): string => normalizePem(input).toString();
 
-it.each(Object.entries(DISABLED_BY))('skips only the block with %s', (_, disable) => {
+it.each(Object.entries(DISABLED_BY))('the PEM reader skips a block with %s, and reads the blocks around it', (_, disable) => {
   for (const [form, save] of Object.entries(SAVED_AS)) {
     expect(read(save(disable(a) + b + disable(a) + c + disable(a))), form).toBe(b + c);
   }
 });
 
-it('reads blocks that lost their line breaks, up to a comment', () => {
+it('the PEM reader reads blocks that lost their line breaks, up to a comment', () => {
   expect(read(`${a}${b}#${c}`.replaceAll('\n', ' '))).toBe(a + b);
   expect(read(`#${a}${b}`.replaceAll('\n', ' '))).toBe('');
 });
 
-it('reads concatenated files that have a BOM or lack a final newline', () => {
+it('the PEM reader reads concatenated files that have a BOM or lack a final newline', () => {
   expect(read(Buffer.from(`${a}\ufeff${b.trimEnd()}${c}`))).toBe(a + b + c);
 });
 
-it('keeps the headers of an encrypted key', () => {
+it('the PEM reader keeps the headers of an encrypted key', () => {
   const key = a.replace('\n', '\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n');
   expect(read(`Bag Attributes: none\n${key}`)).toBe(key);
 });
 
-it('reports a damaged block, but not one that is commented out', () => {
+it('the PEM reader reports a damaged block, but not one that is commented out', () => {
   expect(readPem(`#${a}${b}`).damaged).toEqual([]);
   for (const damaged of [a.slice(0, 80), a.replace('==', '='), `x${a}`]) {
     expect(readPem(`${damaged}\n${b}`).damaged).toEqual(['CERTIFICATE']);

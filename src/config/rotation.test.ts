@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { ValueError } from './go-text.ts';
 import { parseRotation } from './validate.ts';
 
-it('applies defaults for missing fields', () => {
+it('the log rotation configuration uses defaults for missing fields', () => {
   expect(parseRotation('{"maxsize": 1, "MaxAge": 2, "compress": true, "other": {}}')).toEqual({
     maxSize: 1,
     maxAge: 2,
@@ -30,6 +30,6 @@ it.each([
   ['{"maxbackups":[1]}', `${INVALID}array ${FIELD}maxbackups of type int`],
   ['{"localtime":{}}', `${INVALID}object ${FIELD}localtime of type bool`],
   ['{"compress":1}', `${INVALID}number ${FIELD}compress of type bool`],
-])('refuses %s as Go does', (json, message) => {
+])("the invalid log rotation configuration %s is refused as in Go's etcd", (json, message) => {
   expect(() => parseRotation(json)).toThrow(new ValueError(message));
 });

@@ -31,7 +31,7 @@ describe('secrets in settings', () => {
     expect(notes).not.toContain('hunter2');
   });
 
-  it('leave the rest of a command line as it was', () => {
+  it('are redacted without changing the other logged arguments', () => {
     const argv = ['node', 'etcd.js', '--discovery-password', 'x', '--name=a=b', '-', '--pre-vote'];
     const shown = [
       'node',

@@ -23,7 +23,7 @@ function config(options: Options = {}) {
   return configFromOptions({ ...base, ...options }).config;
 }
 
-describe('options of an embedding program', () => {
+describe("building a configuration from an embedding program's options", () => {
   it('derives the advertised URLs and the initial cluster', () => {
     expect(config()).toMatchObject({
       initialCluster: 'm=http://127.0.0.1:23972',
@@ -32,7 +32,7 @@ describe('options of an embedding program', () => {
     });
   });
 
-  it('refuses what the command line refuses', () => {
+  it('refuses settings that are invalid on the command line', () => {
     expect(() => config({ heartbeatInterval: 300 })).toThrow('at least as 5 times as');
     expect(() => config({ listenPeerUrls: ['http://x'] })).toThrow('form "host:port": http://x');
     expect(() => config({ logLevel: 'loud' })).toThrow('unrecognized level: "loud"');
@@ -44,8 +44,8 @@ describe('options of an embedding program', () => {
   });
 });
 
-describe('effective values', () => {
-  it('replace zero with the default', () => {
+describe('the effective settings', () => {
+  it('use the default for a setting that is 0', () => {
     expect(effective(config({ snapshotCount: 0, heartbeatInterval: 16 }))).toMatchObject({
       electionTicks: 62,
       requestTimeoutMs: 6984,
@@ -61,7 +61,7 @@ describe('effective values', () => {
   });
 });
 
-describe('compaction', () => {
+describe('the auto-compaction configuration', () => {
   it.each([
     ['periodic', '0', { mode: 'off' }],
     ['periodic', '', { mode: 'off' }],
@@ -91,7 +91,7 @@ describe('compaction', () => {
 });
 
 // Texts as etcd 3.7.1 gave them.
-describe('checks of a first start', () => {
+describe("validation at a member's first start", () => {
   const listed = 'm=http://127.0.0.1:23972';
 
   it.each([
@@ -128,7 +128,7 @@ describe('checks of a first start', () => {
       'initial cluster m=http://127.0.0.1:23972,n=http://127.0.0.1:23972 has duplicate url',
     ],
   ])(
-    'validate the initial cluster %s against the advertised URLs %s',
+    'checks that the initial cluster %s is consistent with the advertised peer URLs %s',
     (initialCluster, initialAdvertisePeerUrls, problem) => {
       expect(bootstrapProblem(config({ initialCluster, initialAdvertisePeerUrls }))).toBe(problem);
     },
@@ -142,7 +142,7 @@ describe('checks of a first start', () => {
     expect(joinProblem(config({ ...joining, name: 'z' }))).toContain('local name "z"');
   });
 
-  it('names the bad URL of an initial cluster', () => {
+  it('names the invalid URL in --initial-cluster', () => {
     expect(() => initialClusterUrls('m=')).toThrow(
       'error setting up initial cluster: URL scheme must be http, https, unix, or unixs: ',
     );
@@ -152,7 +152,7 @@ describe('checks of a first start', () => {
     ]);
   });
 
-  it('demands certificates for https and separate addresses', () => {
+  it('requires certificates for HTTPS URLs, and different addresses for the gRPC and HTTP listeners', () => {
     const https = ['https://127.0.0.1:23975'];
     expect(listenerProblem(config({ listenClientHttpUrls: https }))).toBe(
       'TLS key/cert (--cert-file, --key-file) must be provided for client url ' +
@@ -170,7 +170,7 @@ describe('checks of a first start', () => {
   });
 });
 
-it('uses the first routable advertised IP for SetMemberLocalAddr', () => {
+it('the SetMemberLocalAddr feature gate selects the first routable advertised IP address', () => {
   // etcd: lists of URLs are sorted.
   const urls = 'http://[fd00::7]:2380,http://10.0.0.7:2380,http://127.0.0.1:2380,http://0.0.0.0:1';
   const initialAdvertisePeerUrls = urls.split(',');
@@ -181,7 +181,7 @@ it('uses the first routable advertised IP for SetMemberLocalAddr', () => {
   expect(localAddress(config({ initialAdvertisePeerUrls: unfit, featureGates }))).toBe('');
 });
 
-describe('the start-up line', () => {
+describe('the startup log line', () => {
   it("has the fields that etcd's tests expect", () => {
     const fields = startFields(config({ snapshotCatchupEntries: 1000 }), {
       memberInitialized: false,

@@ -133,11 +133,11 @@ it.each<[string, Command, readonly string[]]>([
   ['etcdctl/v2', etcdctlV2, ['--no-sync']],
   ['etcdutl', etcdutl, []],
   ['proxy', proxies, []],
-])('%s reads each flag in the command that takes it', (directory, program, withoutEffect) => {
+])("every flag that a command of %s declares is read by that command's code", (directory, program, withoutEffect) => {
   expect(unreadFlags(directory, program)).toEqual(withoutEffect);
 });
 
-it('notices a flag that only another command reads', () => {
+it('the unread-flag check reports a flag that one command declares and only another command reads', () => {
   const commands = etcdctl.commands?.filter((command) => nameOf(command) === 'put') ?? [];
   const flags = ['lease', 'sort-by'].map((name) => text(name, '', ''));
   expect(commands.flatMap((put) => unreadFlags('etcdctl', { ...put, flags }))).toEqual([

@@ -34,12 +34,12 @@ describe('splitUrl', () => {
   });
 });
 
-describe('lists', () => {
-  it('are sorted by text, without repetitions', () => {
+describe('URL lists', () => {
+  it('are sorted as text and deduplicated', () => {
     expect(parseUrls('http://b:1, http://a:1,http://b:1')).toEqual(['http://a:1', 'http://b:1']);
   });
 
-  it('bind to addresses, localhost and sockets only', () => {
+  it('for listeners accept only IP addresses, localhost and Unix sockets', () => {
     expect(bindError(['http://localhost:1', 'http://[::]:1', 'unix://x:1'])).toBeNull();
     expect(bindError(['http://0.0.0.0:1', 'http://db1:1'])).toContain('(http://db1:1)');
   });

@@ -58,7 +58,7 @@ beforeAll(() => {
 
 afterAll(() => rmSync(dir, { recursive: true }));
 
-it('creates the token provider that --auth-token selects', () => {
+it('--auth-token selects which token provider is created', () => {
   const simple = open('simple,what=ever');
   expect(simple.prefix()).toMatch(/^[a-zA-Z]{16}$/);
   expect(lines).toEqual([['warn', 'simple token is not cryptographically signed']]);
@@ -73,7 +73,7 @@ it('creates the token provider that --auth-token selects', () => {
   open(`jwt,sign-method=HS256,priv-key=${file('rsa.pub')}`);
 });
 
-it('rejects invalid options with the log lines of etcd', () => {
+it("invalid --auth-token options are rejected with etcd's log lines", () => {
   const invalid = 'auth: invalid auth options';
   const failed = ['warn', 'failed to create token provider', { error: invalid }];
   const bad = (option: string, line: unknown): void => {
@@ -104,7 +104,7 @@ it('rejects invalid options with the log lines of etcd', () => {
   }
 });
 
-it('rejects invalid keys with the error messages of etcd', () => {
+it("invalid --auth-token keys are rejected with etcd's error messages", () => {
   const cases: readonly (readonly [method: string, keys: readonly string[], text: string])[] = [
     ['none', ['rsa.key'], 'unsupported signing method: *jwt.signingMethodNone'],
     ['RS256', [], 'auth: missing key data'],

@@ -60,13 +60,13 @@ function faultOf(token: string): string {
   return warned.join('; ');
 }
 
-it('reads a signing key saved as UTF-16', () => {
+it('a JWT signing key can be read from a UTF-16 file', () => {
   const saved = Buffer.from(`\ufeff${privatePem(ed)}`, 'utf16le');
   const { signed } = tokens(openSigningKey('EdDSA', publicPem(ed), saved));
   expect(signed.info(signed.assign('u', 7))).toEqual({ user: 'u', revision: 7 });
 });
 
-it('does not accept tokens of a key that is commented out', () => {
+it('a JWT is rejected if the key that signed it is commented out in the PEM file', () => {
   const old = generateKeyPairSync('ed25519');
   const file = Buffer.from(`#${publicPem(old)}${publicPem(ed)}`);
   const { signed } = tokens(openSigningKey('EdDSA', file, NONE));
@@ -133,14 +133,14 @@ it.each([
   [7.9, 7],
   [1e30, Number.MAX_SAFE_INTEGER],
   [-1, Number.MAX_SAFE_INTEGER],
-])('reads the revision claim %d as %d', (revision, expected) => {
+])("a JWT's revision claim of %d is read as auth revision %d", (revision, expected) => {
   const { signed } = tokens(secret);
   const info = signed.info(forge(HEADER, { ...CLAIMS, revision }));
   expect(info).toEqual({ user: 'u', revision: expected });
 });
 
 describe('the validity period of a JWT', () => {
-  it('expires exactly at exp, even if the token is cached', () => {
+  it('ends exactly at the exp claim, even if the token is cached', () => {
     const { signed, warned, setNow } = tokens(secret);
     const token = signed.assign('u', 7);
     setNow(NOW_MS - 500 + 299_999);
@@ -171,7 +171,7 @@ describe('the validity period of a JWT', () => {
   });
 });
 
-it('rejects invalid claims, algorithms and encodings with the messages of Go', () => {
+it('JWT verification rejects invalid claims, algorithms and encodings with the messages of Go', () => {
   const good = forge(HEADER, CLAIMS);
   const [header = '', claims = '', signature = ''] = good.split('.');
   const malformed = 'token is malformed: ';
@@ -265,7 +265,7 @@ describe('a signing key', () => {
     ['RS256', rsa, 'pkcs1', 'pkcs1'],
     ['ES256', p256, 'spki', 'sec1'],
   ] as const)(
-    'for %s may be in the older format of its kind',
+    'for %s is accepted in the legacy PEM format (PKCS #1 or SEC 1)',
     (method, pair, publicType, privateType) => {
       const publicKey = Buffer.from(pair.publicKey.export({ format: 'pem', type: publicType }));
       const privateKey = Buffer.from(pair.privateKey.export({ format: 'pem', type: privateType }));
@@ -281,7 +281,7 @@ describe('a signing key', () => {
   });
 });
 
-it("verifies a token's signature again only after its eviction from the cache", () => {
+it("a JWT's signature is verified again only after the token is evicted from the cache", () => {
   const verifySignature = vi.fn(() => null);
   const { signed } = tokens({ ...secret, verify: verifySignature });
   const unsigned = forge(HEADER, CLAIMS).replace(/[^.]*$/, '');

@@ -73,7 +73,7 @@ describe('bcrypt', () => {
   });
 });
 
-describe('the queue', () => {
+describe('the password hashing queue', () => {
   it('rejects work when full, and runs the rest in order', async () => {
     const passwords = quick({ concurrency: 1, queuedMax: 2 });
     const done: string[] = [];

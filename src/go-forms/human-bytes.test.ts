@@ -29,6 +29,6 @@ it.each([
   [12_500_000_000, '12 GB'],
   [1e15, '1.0 PB'],
   [Number.MAX_SAFE_INTEGER, '9.0 PB'],
-])('shows %i bytes as %s', (bytes, shown) => {
+])('a size of %i bytes is formatted as %s', (bytes, shown) => {
   expect(humanBytes(bytes)).toBe(shown);
 });

@@ -19,7 +19,7 @@ function memoryLog(options: Partial<LogOptions> = {}) {
   return { log, lines };
 }
 
-describe('JSON lines', () => {
+describe('JSON log lines', () => {
   it('have etcd’s keys in etcd’s order', () => {
     const { log, lines } = memoryLog();
     log
@@ -33,7 +33,7 @@ describe('JSON lines', () => {
     expect(line).toMatch(/"caller":"log\/log\.test\.ts:\d+"/);
   });
 
-  it('stay on one line whatever they carry', () => {
+  it('stay on one line whatever characters they contain', () => {
     const { log, lines } = memoryLog();
     log.warn('a\n"b"', { error: 'x\ny', nested: { deep: [null, 1] } });
     expect(lines).toHaveLength(1);
@@ -54,19 +54,19 @@ describe('JSON lines', () => {
   });
 });
 
-describe('ids of 64 bits', () => {
+describe('64-bit IDs', () => {
   it.each([
     ['json', '"id":18446744073709551615,"ids":[9007199254740993]}'],
     ['console', '{"id": 18446744073709551615, "ids": [9007199254740993]}'],
-  ] as const)('keep their digits in %s', (format, expected) => {
+  ] as const)('are logged without loss of precision in the %s format', (format, expected) => {
     const { log, lines } = memoryLog({ format });
     log.info('x', { id: 2n ** 64n - 1n, ids: [2n ** 53n + 1n] });
     expect(lines[0]).toContain(expected);
   });
 });
 
-describe('console lines', () => {
-  it('are tab separated with spaced fields', () => {
+describe('console log lines', () => {
+  it('separate their columns with tabs, and format fields as JSON with spaces', () => {
     const { log, lines } = memoryLog({ format: 'console', now: () => Date.UTC(2026, 0, 2) });
     log.info('Running: ', { args: ['etcd', '-'], n: { a: 1 } });
     log.named('raft').info('plain');
@@ -87,7 +87,7 @@ describe('timestamps', () => {
     );
   });
 
-  it('do not go back within a burst', () => {
+  it('never decrease within a burst of log lines', () => {
     const { log, lines } = memoryLog();
     for (let i = 0; i < 50; i++) log.info('tick');
     const stamps = lines.map((line) => line.slice(23, 49));
@@ -95,7 +95,7 @@ describe('timestamps', () => {
   });
 });
 
-describe('levels', () => {
+describe('log levels', () => {
   it('below the configured level are not logged', () => {
     const { log, lines } = memoryLog({ level: 'warn' });
     log.debug('a');
@@ -105,7 +105,7 @@ describe('levels', () => {
     expect([log.enabled('info'), log.enabled('fatal')]).toEqual([false, true]);
   });
 
-  it('panic throws an assertion and fatal exits with 1, both after writing', () => {
+  it('panic and fatal write their line, and then throw an assertion error or exit with code 1 respectively', () => {
     const { log, lines } = memoryLog({ level: 'fatal' });
     expect(() => log.panic('p')).toThrow(AssertionError);
     expect(() => log.fatal('f')).toThrow('exit 1');

@@ -7,7 +7,7 @@ import { IS_POSIX } from '../../test/support/posix.ts';
 import { createLog } from './lines.ts';
 import { journalEntry } from './outputs.ts';
 
-it('length-prefixes a journal message that contains a newline', () => {
+it('a systemd journal entry length-prefixes a message that contains a newline', () => {
   const entry = journalEntry('{"msg":"é"}\n', 'warn', 'server/kv.ts:12');
   const length = Buffer.from([13, 0, 0, 0, 0, 0, 0, 0]);
   expect(entry).toEqual(
@@ -26,12 +26,12 @@ it.each([
   ['error', 3],
   ['panic', 2],
   ['fatal', 2],
-] as const)('gives %s the priority %i', (level, priority) => {
+] as const)('the log level %s maps to the systemd journal priority %i', (level, priority) => {
   expect(journalEntry('x\n', level, 'a.ts:1').toString()).toMatch(`PRIORITY=${priority}\n`);
 });
 
-describe('outputs', () => {
-  it('are written before the call returns, each file once', () => {
+describe('log outputs', () => {
+  it('receive a line before the log call returns, and only once if a file is listed twice', () => {
     const dir = mkdtempSync(join(tmpdir(), 'log-'));
     const path = join(dir, 'a.log');
     const log = createLog({ level: 'info', format: 'json', outputs: [path, path] });
@@ -65,7 +65,7 @@ describe('outputs', () => {
     expect(lstatSync(fifo.path).isFIFO()).toBe(true);
   });
 
-  it('/dev/null silences all others', () => {
+  it('are all silenced if one of them is /dev/null', () => {
     const dir = mkdtempSync(join(tmpdir(), 'log-'));
     const path = join(dir, 'b.log');
     createLog({ level: 'info', format: 'json', outputs: [path, '/dev/null'] }).info('x');
@@ -73,7 +73,7 @@ describe('outputs', () => {
     rmSync(dir, { recursive: true });
   });
 
-  it('fail loudly when a file cannot be opened', () => {
+  it('throw an error if a file cannot be opened', () => {
     const outputs = ['/nonexistent/dir/x.log'];
     expect(() => createLog({ level: 'info', format: 'json', outputs })).toThrow(
       'open sink "/nonexistent/dir/x.log": open /nonexistent/dir/x.log: no such file or directory',

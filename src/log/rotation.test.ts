@@ -54,7 +54,7 @@ function sizes(): Record<string, number> {
   return Object.fromEntries(names.map((name) => [name, statSync(join(folder, name)).size]));
 }
 
-it('rotates before a line that does not fit, and timestamps the old file', () => {
+it('a log file is rotated before a line would exceed its size limit, and the old file gets a timestamp', () => {
   const file = opened();
   file.write(line(MEGABYTE - 10));
   file.write(line(10));
@@ -64,7 +64,7 @@ it('rotates before a line that does not fit, and timestamps the old file', () =>
   file.close();
 });
 
-it('appends to an existing file, or rotates it if it is full', () => {
+it('a rotating log appends to an existing file, or rotates that file if it is full', () => {
   writeFileSync(join(folder, 'etcd.log'), line(100));
   const first = opened();
   first.write(line(7));
@@ -80,21 +80,21 @@ it('appends to an existing file, or rotates it if it is full', () => {
   if (IS_POSIX) expect(statSync(join(folder, 'etcd.log')).mode & 0o777).toBe(0o640);
 });
 
-it('creates the file with mode 0600, and its parent directories', () => {
+it('a rotating log creates missing parent directories, and its file with mode 0600', () => {
   const file = opened({}, 'a/b/etcd.log');
   file.write(line(1));
   file.close();
   if (IS_POSIX) expect(statSync(join(folder, 'a/b/etcd.log')).mode & 0o777).toBe(0o600);
 });
 
-it('refuses a line that is longer than a file may be', () => {
+it('a rotating log refuses a line that exceeds the maximum file size', () => {
   const file = opened();
   const text = `write length ${MEGABYTE + 1} exceeds maximum file size ${MEGABYTE}`;
   expect(() => file.write(line(MEGABYTE + 1))).toThrow(text);
   expect(existsSync(join(folder, 'etcd.log'))).toBe(false);
 });
 
-it('defaults to 100 MB', () => {
+it('the maximum size of a log file defaults to 100 MB', () => {
   writeFileSync(join(folder, 'etcd.log'), line(1));
   const file = opened({ maxSize: 0 });
   file.write(line(99 * MEGABYTE));
@@ -102,7 +102,7 @@ it('defaults to 100 MB', () => {
   file.close();
 });
 
-it('keeps the newest files, and counts a file and its compressed form as one', async () => {
+it('log rotation keeps the newest files, and counts a file and its compressed form as one', async () => {
   const name = (second: number): string => `etcd-2026-03-04T05-00-0${second}.000.log`;
   for (const second of [1, 2, 3, 4]) writeFileSync(join(folder, name(second)), 'old');
   writeFileSync(join(folder, `${name(3)}.gz`), 'old');
@@ -123,7 +123,7 @@ it('keeps the newest files, and counts a file and its compressed form as one', a
   ]);
 });
 
-it('removes old files by the timestamp in their names', async () => {
+it('log rotation removes old files by the timestamp in their names', async () => {
   writeFileSync(join(folder, 'etcd-2026-03-02T05-06-07.088.log'), 'older than two days');
   writeFileSync(join(folder, 'etcd-2026-03-02T05-06-07.089.log'), 'not older');
   const file = opened({ maxAge: 2 });
@@ -133,7 +133,7 @@ it('removes old files by the timestamp in their names', async () => {
   expect(Object.keys(sizes())).toEqual(['etcd-2026-03-02T05-06-07.089.log', 'etcd.log']);
 });
 
-it('compresses rotated files in the background', async () => {
+it('log rotation compresses rotated files in the background', async () => {
   const file = opened({ compress: true });
   const letters = ['a', 'b', 'c'];
   for (const letter of letters) {
@@ -150,7 +150,7 @@ it('compresses rotated files in the background', async () => {
   });
 });
 
-it('reports a file that cannot be compressed, and keeps it', async () => {
+it('log rotation reports a file that cannot be compressed, and keeps it', async () => {
   const name = 'etcd-2026-03-04T05-06-07.089.log';
   mkdirSync(join(folder, `${name}.gz`));
   const file = opened({ compress: true });

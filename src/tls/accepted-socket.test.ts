@@ -11,7 +11,7 @@ const MIB = 1024 * 1024;
 // A lone connection then writes in pieces of 8 MiB.
 vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(128 * 1024 * 1024));
 
-it('writes large data completely and in order, in chunks of at most 8 MiB', async () => {
+it('an accepted socket writes large data completely and in order, in chunks of at most 8 MiB', async () => {
   const { cert, key } = new Authority().issue();
   const parts = [randomBytes(9 * MIB), 'é'.padEnd(6 * MIB), randomBytes(3 * MIB), 'end'];
   const writev = vi.spyOn(TLSSocket.prototype, '_writev');

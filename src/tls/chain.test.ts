@@ -71,7 +71,7 @@ describe.each([
   const serial = Buffer.from([1]);
   const ca = new Authority('ca', { hasKeyIds: true, serial });
 
-  it('and its CA may have a private extension of plain text, unless it is critical', async () => {
+  it('is accepted if it or its CA has a private plain-text extension, unless the extension is critical', async () => {
     const [id, text] = ['1.3.6.1.4.1.32473.1', Buffer.from('{"env":"production"}')];
     const marked = new Authority('marked', adding(id, text));
     expect(await present(ca.issue(adding(id, text)), ca.cert)).toBe('served');
@@ -91,7 +91,7 @@ describe.each([
     expect(await present(leaf, new Authority('ca', options).cert)).toMatch(/unknown authority/);
   });
 
-  it("may have the key usage of Kubernetes' OpenSSL recipe", async () => {
+  it("is accepted with the key usage that Kubernetes' OpenSSL instructions produce", async () => {
     const enciphers = adding('2.5.29.15', der(Tag.BIT_STRING, Buffer.from([4, 0x30])));
     expect(await present(ca.issue({ keys: rsaKeys(2048), ...enciphers }), ca.cert)).toBe('served');
   });
@@ -102,7 +102,7 @@ describe.each([
     ['spiffe://example org/app', /cannot parse "spiffe:/],
     ['spiffe://example.org/%zz', /cannot parse "spiffe:/],
     ['spiffe://example..org/app', /cannot parse "spiffe:/],
-  ])('is accepted only if its URI name is valid (%s: %s)', async (uri, expected) => {
+  ])('is accepted only if its URI SAN is valid (URI: %s, expected result: %s)', async (uri, expected) => {
     const names = der(
       Tag.SEQUENCE,
       der(0x87, Buffer.from([127, 0, 0, 1])),
@@ -119,13 +119,13 @@ describe.each([
   });
 });
 
-it("rejects a server's ECDSA key that may not sign, but only in TLS 1.2", async () => {
+it("the handshake fails only in TLS 1.2 if the key usage of the server's ECDSA certificate forbids signing", async () => {
   const leaf = home.issue(adding('2.5.29.15', der(Tag.BIT_STRING, Buffer.from([4, 0x30]))));
   expect(await asServer(leaf, home.cert)).toBe('served');
   expect(await asServer(leaf, home.cert, { maxVersion: 'TLSv1.2' })).toMatch(/cipher|handshake/);
 });
 
-it('enforces a CRL passed in the Node TLS options of a client', async () => {
+it('a client enforces a CRL passed in its Node TLS options', async () => {
   const [ca, serial] = [new Authority(), Buffer.from([7])];
   const crl = pem('X509 CRL', ca.revoke([serial]));
   expect(await asServer(ca.issue(), ca.cert, { crl })).toBe('served');

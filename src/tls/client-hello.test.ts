@@ -9,7 +9,7 @@ it.each([
   ['in one record', [MESSAGE]],
   ['in two records', [MESSAGE.subarray(0, 300), MESSAGE.subarray(300)]],
   ['in records of a byte, and some of none', [...MESSAGE].flatMap((byte) => [[byte], []])],
-])('detects a complete ClientHello exactly at its last byte: %s', (_how, parts) => {
+])('a ClientHello is detected as complete exactly at its last byte (%s)', (_how, parts) => {
   const bytes = Buffer.concat(parts.map((part) => record(Buffer.from(part)))).subarray(0);
   const last = parts.at(-1)?.length === 0 ? bytes.length - 5 : bytes.length;
   expect(new ClientHello().add(bytes)).toBe(true);
@@ -20,7 +20,7 @@ it.each([
 });
 
 it.each(['GET / HTTP/1.1\r\n', '\x15\x03\x01'])(
-  'does not wait for more if the data is not a TLS handshake: %j',
+  'the ClientHello reader stops waiting for more data after the non-TLS input %j',
   (text) => {
     expect(new ClientHello().add(Buffer.from(text, 'latin1'))).toBe(true);
   },

@@ -62,8 +62,8 @@ function dial(client: ClientTls, host = '127.0.0.1'): Promise<string | null> {
   });
 }
 
-describe('a dialled peer', () => {
-  it('is shown the separate client certificate if one is set', async () => {
+describe('a peer dialled over TLS', () => {
+  it('receives the dedicated client certificate if one is configured', async () => {
     await serve(authority.issue());
     expect(await dial(clientOf())).toBeNull();
     const { certFile: clientCertFile, keyFile: clientKeyFile } = authority.issue({
@@ -114,7 +114,7 @@ describe('a dialled peer', () => {
   });
 
   it.each(['its CA file', 'its certificate file'])(
-    'is sent only the real issuer among same-subject CAs in %s',
+    "receives only the client certificate's actual issuer if the client has same-subject CAs in %s",
     async (where) => {
       const next = new Authority();
       const both = authority.cert + next.cert;
@@ -140,7 +140,7 @@ describe('a dialled peer', () => {
   });
 });
 
-it('reports a server that does not speak TLS or is unreachable', async () => {
+it('a TLS dial reports an error if the server does not speak TLS or is unreachable', async () => {
   server = createPlainServer((socket) => socket.resume().end('HTTP/1.1 400 Bad Request\r\n\r\n'));
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -154,7 +154,7 @@ it('reports a server that does not speak TLS or is unreachable', async () => {
   expect(error?.message).toMatch(/ECONNREFUSED/);
 });
 
-it('loads the system CAs on first use, not at startup', async () => {
+it('the TLS client loads the system CAs on first use, not at startup', async () => {
   await serve(authority.issue());
   const made = vi.spyOn(tls, 'createSecureContext');
   syncBuiltinESMExports();

@@ -38,12 +38,12 @@ async function post({ cert, key }: Certificate, cacert: string): Promise<[unknow
   return [result, requests];
 }
 
-it('verifies an HTTPS server issued by the second of two same-subject CAs', async () => {
+it('the client accepts an HTTPS server whose certificate was issued by the second of two same-subject CAs', async () => {
   const [old, next] = [new Authority(), new Authority()];
   expect(await post(next.issue(), old.file('both', old.cert + next.cert))).toEqual([200, 1]);
 });
 
-it.each([true, false])('sends nothing to a server that it refuses; recorded: %s', async (is) => {
+it.each([true, false])('the client sends no request to a server whose certificate it rejects (Node leak workaround on: %s)', async (is) => {
   thisNode.leaksChains = is;
   const ca = new Authority();
   for (const [cert, error] of [
@@ -56,7 +56,7 @@ it.each([true, false])('sends nothing to a server that it refuses; recorded: %s'
 });
 
 it.each([true, false])(
-  'uses a tunnel whose server responds to the ClientHello at once; recorded: %s',
+  'HTTPS over an existing socket succeeds if the server responds immediately (Node leak workaround on: %s)',
   async (isRecorded) => {
     thisNode.leaksChains = isRecorded;
     const ca = new Authority();

@@ -15,7 +15,7 @@ function load({ certFile, keyFile }: Pick<TlsInfo, 'certFile' | 'keyFile'>, trus
 
 beforeEach(() => void log.warn.mockClear());
 
-it('names the file, the reason and the remedy for a SHA-1 signature', () => {
+it('the error for a SHA-1 certificate signature names the file, the reason and the remedy', () => {
   const weak = ca.issue({ hash: 'sha1' });
   const reported: string[] = [];
   // Whether OpenSSL refuses to load it depends on its version.
@@ -29,7 +29,7 @@ it('names the file, the reason and the remedy for a SHA-1 signature', () => {
   expect(reported[0]).toMatch(/SHA-1.*; reissue (it )?with SHA-256$/);
 });
 
-it('warns of a certificate that OpenSSL loads and Go cannot parse', () => {
+it('loading TLS files warns of a certificate that OpenSSL loads and Go cannot parse', () => {
   load(good)();
   const odd = ca.issue({ isSerialNegative: true });
   load(odd)();
@@ -49,7 +49,7 @@ function shortKeys() {
   }
 }
 
-it('explains a key that is too short, including that of a CA in the chain', () => {
+it('loading TLS files reports a key that is too short, including the key of a CA in the chain', () => {
   const remedy = 'is too short for OpenSSL; reissue it with P-256, or RSA of at least 2048 bits';
   const weak = ca.issue({ keys: shortKeys() });
   expect(load(weak)).toThrow(`${weak.certFile}: the certificate's key ${remedy}`);
@@ -59,7 +59,7 @@ it('explains a key that is too short, including that of a CA in the chain', () =
   expect(load({ certFile, keyFile })).toThrow(`${certFile}: the CA's key ${remedy}`);
 });
 
-it('explains encrypted, corrupt and swapped files', () => {
+it('loading encrypted, corrupt or swapped TLS files fails with an error that names the problem', () => {
   const encrypted = ecKeys().privateKey.export({
     ...{ type: 'pkcs8', format: 'pem' },
     ...{ cipher: 'aes-128-cbc', passphrase: 'secret' },
@@ -75,7 +75,7 @@ it('explains encrypted, corrupt and swapped files', () => {
   );
 });
 
-it('skips a certificate, key and CA that are commented out, without a warning', () => {
+it('loading TLS files skips a certificate, key and CA that are commented out, without a warning', () => {
   const old = ca.issue();
   const certFile = ca.file('renewed.crt', `#${old.cert}${good.cert}`);
   const keyFile = ca.file('renewed.key', `#${old.key}${good.key}`);
@@ -87,7 +87,7 @@ it('skips a certificate, key and CA that are commented out, without a warning', 
   );
 });
 
-it('warns that etcd refuses a certificate under another label, and data after the DER', () => {
+it('loading TLS files warns that etcd would refuse a TRUSTED CERTIFICATE block or data after the DER', () => {
   const expectWarning = (files: Parameters<typeof load>[0], error: string): void => {
     log.warn.mockClear();
     load(files)();
@@ -109,12 +109,12 @@ it('warns that etcd refuses a certificate under another label, and data after th
   expect(load({ ...rsa, keyFile: keyFileOf('pkcs8') })).not.toThrow();
 });
 
-it('refuses a key of another type than the certificate', () => {
+it("loading TLS files refuses a private key whose type differs from the certificate's", () => {
   const { keyFile } = ca.issue({ keys: rsaKeys(2048) });
   expect(load({ ...good, keyFile })).toThrow('tls: private key does not match public key');
 });
 
-it('warns of each trusted CA that cannot be used', () => {
+it('loading TLS files warns of each trusted CA that cannot be used', () => {
   const cas = [
     new Authority('short', { keys: rsaKeys(768) }),
     new Authority('critical', { unknownCritical: true }),
@@ -141,7 +141,7 @@ it.each([
   ['is cut off', ca.cert + good.cert.slice(0, 200)],
   ["is in OpenSSL's own form", ca.cert + good.cert.replaceAll(' CERT', ' TRUSTED CERT')],
   ['is not PEM', Buffer.from(ca.cert.replace(/-.*-/g, ''), 'base64')],
-])('warns of a CA that %s', (_, content) => {
+])('loading TLS files warns of a CA that %s', (_, content) => {
   load(good, ca.file('bundle', content))();
   expect(log.warn.mock.calls).toMatchObject([
     ['unusable CA in trusted CA file', { error: expect.stringContaining('complete PEM block') }],

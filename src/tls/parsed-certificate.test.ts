@@ -4,7 +4,7 @@ import { Authority, rsaKeys, Usage } from '../../test/support/certificates.ts';
 import { parseCertificate } from './parsed-certificate.ts';
 import { DerError } from './x509.ts';
 
-it('fails only with a DerError, whichever byte is wrong', () => {
+it('parsing a certificate throws nothing but DerError, whichever byte is corrupted', () => {
   const keys = rsaKeys(1024);
   const options = { keys, pssSaltBytes: 32, hasKeyIds: true, usages: [Usage.client] };
   const { raw } = new X509Certificate(new Authority('ca', { keys }).issue(options).cert);

@@ -49,7 +49,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
+describe.each([true, false])("over TLS (workaround for Node's certificate chain leak on: %s),", (isRecorded) => {
   beforeEach(() => {
     thisNode.leaksChains = isRecorded;
   });
@@ -61,7 +61,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     { ciphers: 'TLS_CHACHA20_POLY1305_SHA256' },
     // The server lacks the first curve, and asks for a second hello.
     { ecdhCurve: 'P-384:P-256' },
-  ] as const)('both ends get every certificate in the order sent, with %j', async (options) => {
+  ] as const)("client and server each see the other's certificates in the order sent, with the options %j", async (options) => {
     const native = vi.spyOn(TLSSocket.prototype, 'getPeerX509Certificate');
     expect((await connection(options)).shown).toEqual([ofServer.cert, ofClient.cert]);
     expect(native).toHaveBeenCalledTimes(isRecorded ? 0 : 2);
@@ -77,7 +77,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     },
   );
 
-  it('a client may have no certificate', async () => {
+  it('a client can connect without a certificate', async () => {
     expect((await connection({ cert: '', key: '' })).shown).toEqual([ofServer.cert, undefined]);
   });
 
@@ -97,14 +97,14 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     await expect.poll(() => raw.closed && client.closed).toBe(true);
   });
 
-  it('unread data survives the end of both directions', async () => {
+  it('buffered data can be read after both sides have ended the connection', async () => {
     const { client, server } = await connection();
     server.end();
     await once(client.resume().end('last words'), 'close');
     expect(String(await buffer(server))).toBe('last words');
   });
 
-  it('a reset is an error, and closing the TCP socket closes the TLS socket', async () => {
+  it('a TCP reset raises an error, and closing the TCP socket closes the TLS socket', async () => {
     const { client, server, raw } = await connection();
     raw.resetAndDestroy();
     expect(await once(client.resume(), 'error')).toMatchObject([{ code: 'ECONNRESET' }]);
@@ -112,7 +112,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
   });
 });
 
-it('records handshakes only if reading the chain in Node removes it from the session', async () => {
+it("certificate chains are parsed from handshake bytes only if Node's own API removes them from the session", async () => {
   const { server } = await connection();
   const isTaken = server.getPeerX509Certificate()?.issuerCertificate === undefined;
   const native = vi.spyOn(TLSSocket.prototype, 'getPeerX509Certificate');
@@ -120,14 +120,14 @@ it('records handshakes only if reading the chain in Node removes it from the ses
   expect(native).toHaveBeenCalledTimes(isTaken ? 0 : 2);
 });
 
-it('rejects a recorded leaf that is not the one whose key signed the handshake', async () => {
+it('a leaf certificate parsed from the handshake bytes is discarded if its key did not sign the handshake', async () => {
   thisNode.leaksChains = true;
   const other = Buffer.from(team.issue().cert.replace(/-.*-/g, ''), 'base64');
   vi.spyOn(HandshakeRecording.prototype, 'certificates').mockReturnValue([other]);
   expect((await connection()).shown).toEqual([undefined, undefined]);
 });
 
-describe('a recording', () => {
+describe('parsing captured TLS handshake bytes', () => {
   const vector = (lengthBytes: number, ...parts: Buffer[]): Buffer => {
     const all = Buffer.concat([Buffer.alloc(lengthBytes), ...parts]);
     all.writeUIntBE(all.length - lengthBytes, 0, lengthBytes);
@@ -143,7 +143,7 @@ describe('a recording', () => {
   const cert = Buffer.from('certificate');
   const message = record(11, vector(3, vector(3, cert)));
 
-  it('has no certificates if they are incomplete or beyond its limits', () => {
+  it('returns no certificates if the Certificate message is incomplete or the handshake is too large', () => {
     expect(read(...[...message].map((byte) => Buffer.from([byte])))).toEqual([cert]);
     for (const end of message.keys()) expect(read(message.subarray(0, end))).toEqual([]);
     expect(read(...Array(511).fill(record(1)), message)).toEqual([cert]);
@@ -151,7 +151,7 @@ describe('a recording', () => {
     expect(read(...Array(13).fill(record(1, Buffer.alloc(16_000))), message)).toEqual([]);
   });
 
-  it('decompresses zlib and Brotli, and leaves other algorithms to Node', () => {
+  it('decompresses zlib and Brotli certificates, and leaves other algorithms to Node', () => {
     const body = Buffer.concat([vector(1), vector(3, vector(3, cert), vector(2))]);
     const compressed = (algorithm: number, bytes: Buffer) =>
       read(record(25, Buffer.from([0, algorithm, 0, 0, body.length]), vector(3, bytes)));

@@ -26,7 +26,7 @@ describe('a self-signed certificate for auto TLS', () => {
     expect(commonNameOf(cert)).toBe('');
   });
 
-  it('is signed with its key', () => {
+  it('is signed with its own key', () => {
     expect(cert.verify(cert.publicKey)).toBe(true);
     expect(cert.checkPrivateKey(createPrivateKey(made.key))).toBe(true);
   });
@@ -42,12 +42,12 @@ describe('a self-signed certificate for auto TLS', () => {
     ['LocalHost.', null],
     ['10.0.0.1', 'x509: certificate is valid for 127.0.0.1, 2001:db8::1, ::, not 10.0.0.1'],
     ['a.localhost', 'x509: certificate is valid for localhost, not a.localhost'],
-  ])('is checked against the host %s', (host, problem) => {
+  ])('passes host name verification only for the hosts that it lists (host: %s)', (host, problem) => {
     expect(hostnameProblem(cert, host)).toBe(problem);
   });
 });
 
-it('recognizes the cipher suite names of Go', () => {
+it("Go's names for TLS cipher suites are recognized", () => {
   const known = [
     'TLS_AES_128_GCM_SHA256',
     'TLS_RSA_WITH_RC4_128_SHA',

@@ -147,7 +147,7 @@ async function rejection(): Promise<Record<string, unknown>> {
   }
 }
 
-it('closes only the affected connection if certificate verification throws', async () => {
+it('the TLS server closes only the affected connection if certificate verification throws', async () => {
   const now = vi.fn(Date.now).mockImplementationOnce(() => {
     throw new Error('nobody expected this');
   });
@@ -159,7 +159,7 @@ it('closes only the affected connection if certificate verification throws', asy
 
 const VERSIONS = ['TLSv1.3', 'TLSv1.2'] as const;
 
-it('closes only the affected connection if handling its ClientHello throws', async () => {
+it('the TLS server closes only the affected connection if handling its ClientHello throws', async () => {
   const boundary = quietBoundary();
   // An ALPN name cannot be this long, so Node throws.
   const impossible = ['x'.repeat(256)] as unknown as Protocols;
@@ -169,7 +169,7 @@ it('closes only the affected connection if handling its ClientHello throws', asy
   expect(takeUnexpected()).toHaveLength(1);
 });
 
-describe.each(VERSIONS)('a client of %s', (version) => {
+describe.each(VERSIONS)('a client that connects with %s', (version) => {
   const only = { minVersion: version, maxVersion: version };
 
   it('is accepted with a trusted certificate whose key usage allows client auth', async () => {
@@ -234,7 +234,7 @@ describe.each(VERSIONS)('a client of %s', (version) => {
   });
 });
 
-describe('the common name', () => {
+describe("a client certificate's common name", () => {
   it('identifies a user only with --client-cert-auth', async () => {
     const cert = authority.issue({ commonName: 'alice' });
     await serve({ info: { clientCertAuth: true } });
@@ -244,7 +244,7 @@ describe('the common name', () => {
     expect(await answer(cert)).toBe('hello ');
   });
 
-  it('must be one of those that are allowed', async () => {
+  it('must be in the list of allowed common names', async () => {
     await serve({ info: { allowedCns: ['alice', 'bob'] } });
     expect(await answer(authority.issue({ commonName: 'bob' }))).toBe('hello ');
     expect(await answer(authority.issue({ commonName: 'eve' }))).not.toContain('hello');
@@ -252,14 +252,14 @@ describe('the common name', () => {
   });
 });
 
-it('accepts a certificate with an allowed host name', async () => {
+it('the TLS server accepts a client certificate that has an allowed host name', async () => {
   await serve({ info: { allowedHostnames: ['a.example', '10.0.0.1'] } });
   expect(await answer(authority.issue({ names: ['*.example'] }))).toBe('hello ');
   expect(await answer(authority.issue({ names: ['10.0.0.1'] }))).toBe('hello ');
   expect(await answer(authority.issue({ names: ['b.a.example'] }))).not.toContain('hello');
 });
 
-it('does not match a lone asterisk to an allowed host name', async () => {
+it('a client certificate for the name "*" does not match an allowed host name', async () => {
   await serve({ info: { allowedHostnames: ['localhost'] } });
   expect(await answer(authority.issue({ names: ['LOCALHOST'] }))).toBe('hello ');
   expect(await answer(authority.issue({ names: ['*'] }))).not.toContain('hello');
@@ -268,7 +268,7 @@ it('does not match a lone asterisk to an allowed host name', async () => {
 describe('a revocation list (CRL)', () => {
   const serial = Buffer.from('00f1e2', 'hex');
 
-  it.each(['DER', 'PEM'])('in %s rejects revoked certificates, and is reloaded', async (form) => {
+  it.each(['DER', 'PEM'])('in %s format rejects revoked certificates, and is reloaded when it changes', async (form) => {
     const cert = authority.issue({ serial });
     const encode = (list: Buffer): string | Buffer =>
       form === 'DER' ? list : pem('X509 CRL', list);
@@ -294,7 +294,7 @@ describe('a revocation list (CRL)', () => {
   });
 });
 
-describe('the source address of a certificate', () => {
+describe("a connecting peer's IP address", () => {
   const resolver = {
     names: async () => ['known.example.'],
     addresses: async (name: string) => {
@@ -326,7 +326,7 @@ describe('the source address of a certificate', () => {
     });
   });
 
-  it('is checked even if OpenSSL cannot read the names', async () => {
+  it("is checked against its certificate even if OpenSSL cannot read the certificate's names", async () => {
     await serve({ checksSource: true });
     const names = der(Tag.SEQUENCE, der(0x87, Buffer.from([10, 0, 0, 1])), der(0xa0));
     const cert = authority.issue({ extensions: () => [extension('2.5.29.17', names)] });
@@ -335,7 +335,7 @@ describe('the source address of a certificate', () => {
     expect(await answer(cert, { ciphers: 'DEFAULT:@SECLEVEL=0' })).not.toContain('hello');
   });
 
-  it('does not wait for the lookup of another name in the certificate', async () => {
+  it('is accepted on one matching certificate name without waiting for the DNS lookup of another', async () => {
     const never = new Promise<string[]>(() => undefined);
     const addresses = async (name: string) => (name === 'alive.example' ? ['127.0.0.1'] : never);
     await serve({ checksSource: true, resolver: { names: () => never, addresses } });
@@ -344,10 +344,10 @@ describe('the source address of a certificate', () => {
   });
 });
 
-describe('without key identifiers', () => {
+describe('when certificates have no key identifiers,', () => {
   const commonName = 'test authority';
 
-  it('a certificate may have the subject of its CA, which must still have signed it', async () => {
+  it('a certificate with the same subject as its CA is accepted only if that CA signed it', async () => {
     await serve();
     expect(await answer(authority.issue({ commonName }))).toBe('hello ');
     for (const cert of [
@@ -360,7 +360,7 @@ describe('without key identifiers', () => {
     }
   });
 
-  it('trusted CAs may share a subject, and each is held to its own validity', async () => {
+  it("trusted CAs may share a subject, and each CA's own validity period applies", async () => {
     const [next, expired] = [new Authority(), new Authority(commonName, { validDays: [-3, -1] })];
     writeFileSync(authority.certFile, expired.cert + authority.cert + next.cert);
     await serve();
@@ -385,7 +385,7 @@ describe('without key identifiers', () => {
     expect((await rejection())['error']).toMatch(/trust both and present only the issuer/);
   });
 
-  it('a recorded handshake that Node aborts is fed no further data', async () => {
+  it('a client of an untrusted same-subject CA is refused at varied certificate sizes if Node leaks chains', async () => {
     vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValue(true);
     onTestFinished(() => void vi.restoreAllMocks());
     await serve();
@@ -406,7 +406,7 @@ describe('without key identifiers', () => {
     }
   });
 
-  it('a server with same-subject CAs still sends the intermediate from its CA file', async () => {
+  it('a server that trusts same-subject CAs sends the intermediate certificate from its CA file', async () => {
     const team = (): Authority => new Authority('team', { issuer: authority });
     const [old, next] = [team(), team()];
     own = next.issue();
@@ -424,7 +424,7 @@ describe('without key identifiers', () => {
   });
 });
 
-it('tries at most 16 presented issuers', async () => {
+it('the TLS server rejects a client whose chain needs more than 16 candidate issuers to be tried', async () => {
   await serve();
   const team = () => new Authority('team', { issuer: authority, hasKeyIds: true });
   const issuer = team();
@@ -437,7 +437,7 @@ it('tries at most 16 presented issuers', async () => {
 
 describe('an invalid or incomplete handshake', () => {
   it.each(['GET / HTTP/1.1\r\n\r\n', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'x'.repeat(99)])(
-    'closes the connection: %j',
+    'closes the connection when the client sends %j',
     async (bytes) => {
       await serve();
       await closed(plain(bytes));
@@ -454,7 +454,7 @@ describe('an invalid or incomplete handshake', () => {
     expect(await rejection()).toMatchObject({ level: 'debug', error: 'EOF' });
   });
 
-  it.each(['', '\x16\x03\x01'])('times out if nothing follows %j', async (bytes) => {
+  it.each(['', '\x16\x03\x01'])('times out if the client sends only %j', async (bytes) => {
     await serve({ handshakeMsMax: 50 });
     await closed(plain(bytes));
     expect((await rejection())['error']).toMatch(
@@ -480,7 +480,7 @@ describe('an invalid or incomplete handshake', () => {
     expect(sent).toBeLessThan(100);
   });
 
-  it('times out if a recorded handshake trickles on after the ClientHello', async () => {
+  it('times out if bytes trickle in after the ClientHello, on a Node version that leaks certificate chains', async () => {
     vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValueOnce(true);
     onTestFinished(() => void vi.restoreAllMocks());
     await serve({ handshakeMsMax: 500 });
@@ -501,7 +501,7 @@ async function serveByHand(): Promise<(() => void)[]> {
   return turns;
 }
 
-it('schedules complete ClientHellos through the fair queue, newest first', async () => {
+it('the TLS server queues complete ClientHellos, and handles the newest first', async () => {
   const turns = await serveByHand();
   const hello = await helloOf();
   const early = plain(hello);
@@ -523,7 +523,7 @@ it('schedules complete ClientHellos through the fair queue, newest first', async
   await expect.poll(() => lines.length).toBe(2);
 });
 
-it('does not make an open connection wait for all pending ClientHellos', async () => {
+it('the TLS server serves an established connection without first handling all queued ClientHellos', async () => {
   let nowMs = 0;
   const iterationEnds: (() => void)[] = [];
   const fairQueue = new FairQueue({
@@ -567,7 +567,7 @@ it('does not make an open connection wait for all pending ClientHellos', async (
   await expect.poll(() => lines.length).toBe(50);
 });
 
-it('starts no handshake for clients that disconnected before they were accepted', async () => {
+it('the TLS server starts no handshake for clients that disconnected before they were accepted', async () => {
   await serve({ log: silentLog() });
   const hello = await helloOf();
   const handshakes = vi.spyOn(Material.prototype, 'context');
@@ -584,7 +584,7 @@ it('starts no handshake for clients that disconnected before they were accepted'
   expect(handshakes).toHaveBeenCalledTimes(1);
 });
 
-describe('a ClientHello that waits for its turn', () => {
+describe('a connection whose ClientHello is queued', () => {
   async function waiting() {
     const turns = await serveByHand();
     const connected = once(server, 'connection');
@@ -594,7 +594,7 @@ describe('a ClientHello that waits for its turn', () => {
     return { client, raw };
   }
 
-  it('frees its connection as soon as the client leaves', async () => {
+  it('is released as soon as the client disconnects', async () => {
     const { client, raw } = await waiting();
     client.destroy();
     await expect.poll(() => raw.closed).toBe(true);
@@ -623,7 +623,7 @@ async function helloOf(): Promise<Buffer> {
   return hello;
 }
 
-it('aborts the oldest handshake when too many are in progress', async () => {
+it('the TLS server aborts the oldest handshake when too many are in progress', async () => {
   await serve({ handshakesMax: 2 });
   const stalled = Array.from({ length: 2 }, () => plain('\x16\x03\x01'));
   const [first] = stalled;
@@ -635,8 +635,8 @@ it('aborts the oldest handshake when too many are in progress', async () => {
   expect(await answer(authority.issue())).toBe('hello ');
 });
 
-describe('protocols', () => {
-  it('are negotiated by ALPN in the order of the server', async () => {
+describe('the TLS server', () => {
+  it('negotiates the ALPN protocol in its own order of preference', async () => {
     await serve();
     const chosen = async (offered: string[]): Promise<string | false | null> => {
       const { cert, key } = authority.issue();
@@ -670,19 +670,19 @@ describe('protocols', () => {
       { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-SHA256' },
     ],
     ['CCM, which Go lacks', {}, { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_CCM_SHA256' }],
-  ] as const)('refuse %s', async (_what, info, offered) => {
+  ] as const)('refuses %s', async (_what, info, offered) => {
     await serve({ info });
     expect(await answer(authority.issue(), offered)).toMatch(/^ERR_SSL_/);
     expect((await rejection())['level']).toBe('warn');
   });
 
-  it('accept a configured cipher suite', async () => {
+  it('accepts a configured cipher suite', async () => {
     await serve({ info: { cipherSuites: ['TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256'] } });
     const offered = { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-SHA256' } as const;
     expect(await answer(authority.issue(), offered)).toBe('hello ');
   });
 
-  it.each(VERSIONS)('resume no session of %s', async (version) => {
+  it.each(VERSIONS)('does not resume %s sessions', async (version) => {
     await serve();
     const cert = authority.issue();
     const options = { maxVersion: version, cert: cert.cert, key: cert.key, ca: authority.cert };
@@ -701,7 +701,7 @@ describe('protocols', () => {
   });
 });
 
-describe('files', () => {
+describe("the server's TLS files", () => {
   it('are reloaded for new connections', async () => {
     await serve();
     const cert = authority.issue();
@@ -739,7 +739,7 @@ describe('files', () => {
     expect(await answer(cert)).toBe('hello ');
   });
 
-  it('of CAs are reloaded, and the old CAs are kept if the new file is invalid', async () => {
+  it('are reloaded when the CAs change, and the old CAs are kept if the new CA file is invalid', async () => {
     await serve();
     const [former, next] = [authority.issue(), new Authority('next')];
     const newcomer = next.issue();
@@ -765,7 +765,7 @@ describe('files', () => {
       { allowedCns: ['a'], allowedHostnames: ['b'] },
       /^AllowedCNs and AllowedHostnames are mutually exclusive \(cns=\["a"\], hostnames=\["b"\]\)$/,
     ],
-  ])('that are invalid fail startup: %j', (info, text) => {
+  ])('cause a startup error if they are invalid (settings: %j)', (info, text) => {
     server = createServer();
     const make = (): ServerTls =>
       new ServerTls({
@@ -787,7 +787,7 @@ it.each(
     'no line breaks': (text: string) => text.replaceAll('\n', ' '),
     'no-break spaces': (text: string) => text.replaceAll(' ', '\u00a0'),
   }),
-)('reads PEM files saved with %s', async (_, save) => {
+)('the TLS server reads PEM files saved with %s', async (_, save) => {
   const client = authority.issue({ commonName: 'alice' });
   for (const path of [own.certFile, own.keyFile, authority.certFile]) {
     writeFileSync(path, save(readFileSync(path, 'utf8')));

@@ -39,24 +39,24 @@ async function trusted(role: 'server' | 'client'): Promise<readonly string[]> {
   }
 }
 
-it("trusts the system's first bundle and its directories, and not Node's CAs", async () => {
+it("the default trust store has the system's first CA bundle and CA directories, and not Node's own CAs", async () => {
   expect(await trusted('client')).toEqual([bundled.cert, listed.cert]);
 });
 
-it('lets SSL_CERT_FILE replace the bundle, and SSL_CERT_DIR the directories', async () => {
+it("SSL_CERT_FILE replaces the system's CA bundle, and SSL_CERT_DIR replaces its CA directories", async () => {
   vi.stubEnv('SSL_CERT_FILE', given.certFile);
   expect(await trusted('client')).toEqual([given.cert, listed.cert]);
   vi.stubEnv('SSL_CERT_DIR', `/nowhere:${dirname(bundled.certFile)}`);
   expect(await trusted('server')).toEqual([given.cert, bundled.cert]);
 });
 
-it('trusts no CA if the variables name none', async () => {
+it('no CA is trusted if SSL_CERT_FILE and SSL_CERT_DIR point to no certificates', async () => {
   vi.stubEnv('SSL_CERT_FILE', '/nowhere');
   vi.stubEnv('SSL_CERT_DIR', '/nowhere');
   expect(await trusted('client')).toEqual([]);
 });
 
-it("uses NODE_EXTRA_CA_CERTS, and Node's CAs if the system has none, only to dial", async () => {
+it("without system CAs, Node's CAs and NODE_EXTRA_CA_CERTS are trusted only for outgoing connections", async () => {
   files = {};
   vi.stubEnv('NODE_EXTRA_CA_CERTS', given.certFile);
   expect(await trusted('client')).toEqual([

@@ -12,7 +12,7 @@ import {
 } from './bytes.ts';
 import { indented } from './json.ts';
 
-describe('bytes', () => {
+describe('byte strings in the web UI', () => {
   it('are shown as text if printable, and escaped otherwise', () => {
     expect(bytesOf('ключ')).toBe('\xd0\xba\xd0\xbb\xd1\x8e\xd1\x87');
     expect(textOf(bytesOf('ключ\n'))).toBe('ключ\n');
@@ -36,7 +36,7 @@ describe('bytes', () => {
   });
 });
 
-it('JSON is indented without a change of its tokens', () => {
+it('the web UI indents JSON without changing its tokens', () => {
   const text = '{"id":12345678901234567890,"id":1.0,"a":[],"b":[{"c d":"{,}"},null]}';
   const lines = indented(text) ?? '';
   expect(lines.split('\n')).toHaveLength(11);

@@ -27,7 +27,7 @@ async function whole(tree: Tree, folder: Folder = tree.root): Promise<void> {
 
 const namesIn = ({ children }: Folder) => children.map(({ name }) => name);
 
-describe('a tree of keys', () => {
+describe("the web UI's key tree", () => {
   it('splits keys into folders at slashes, including leading and trailing ones', async () => {
     const { tree } = treeOf(['/', '/a/b', '/a/c/d', 'a', 'a/', 'a//b', 'b']);
     await whole(tree);
@@ -38,7 +38,7 @@ describe('a tree of keys', () => {
     expect(namesIn(inner)).toEqual(['', '/b']);
   });
 
-  it('skips most keys in closed folders, but counts them', async () => {
+  it('counts the keys in collapsed folders without fetching most of them', async () => {
     const keys = Array.from({ length: 30_000 }, (_, i) => `${i % 3}/${i}`);
     const { tree, read } = treeOf([...keys, 'last']);
     await whole(tree);
@@ -83,7 +83,7 @@ describe('a tree of keys', () => {
     }
   });
 
-  it('reveals a key, even after many siblings', async () => {
+  it('expands to show a requested key, even if many sibling keys precede it', async () => {
     const keys = Array.from({ length: 3000 }, (_, i) => `${i % 100}/${i}`);
     const { tree } = treeOf([...keys, 'z/y/x', 'z/z']);
     await tree.reveal('z/y/x');

@@ -41,7 +41,7 @@ describe('du', () => {
     [['--depth=-1'], 'must not be negative'],
     [['--separator='], 'must not be empty'],
     [['-w=fields'], 'not supported'],
-  ])('refuses %j', async (words, message) => {
+  ])('exits with an error for the invalid arguments %j', async (words, message) => {
     const { code, out, err } = await runDu('127.0.0.1:1', words);
     expect([code > 0, out, err]).toEqual([true, '', expect.stringContaining(message)]);
   });
@@ -72,7 +72,7 @@ describe('du', () => {
   });
 });
 
-it('reads all pages at one revision, and fails if that revision is compacted', async () => {
+it('du reads all pages at one revision, and fails if that revision is compacted', async () => {
   await using etcd = await startEtcd({ memory: true, maxTxnOps: 20_000 });
   const { client } = etcd;
   await client.rpc.txn({ success: Array.from({ length: 9000 }, (_, i) => put(`${i}`, '')) });
@@ -82,7 +82,7 @@ it('reads all pages at one revision, and fails if that revision is compacted', a
   await expect(keysSeenDuring(urlOf(etcd), compact)).rejects.toThrow('compacted');
 });
 
-it('excludes compacted revisions from history bytes before the compaction ends', async () => {
+it('du excludes compacted revisions from history bytes before the compaction ends', async () => {
   const random = seededRandom(Number(process.env['SEED'] ?? 1));
   const slow = { compactionBatchLimit: 1, compactionSleepInterval: 3_600_000 };
   await using etcd = await startEtcd({ memory: true, ...slow });

@@ -74,7 +74,7 @@ it.each([
   expect(printed).toContain(expected);
 });
 
-describe('keys as a tree', () => {
+describe('keys in a slash-separated hierarchy', () => {
   it('are listed a level at a time', async () => {
     expect((await run('ls')).out).toBe('app/\nappendix\n');
     expect((await run('ls', 'app/')).out).toBe('app/db/\napp/name\n');
@@ -120,7 +120,7 @@ it('endpoint status prints the Raft term once, as etcd 3.7.5 does', async () => 
   expect(out.match(/"RaftTerm"/g)).toHaveLength(1);
 });
 
-it('stops the command of a lock that is lost', async () => {
+it('lock stops its child command and exits with code 1 when the lock is lost', async () => {
   const started = join(dir, 'started');
   const script = "fs.writeFileSync(process.argv[1], ''); setTimeout(() => {}, 60_000)";
   const command = ['--', process.execPath, '-e', script, started];
@@ -152,7 +152,7 @@ it.each(['json', 'yaml'])('a %s export can be imported', async (format) => {
   expect((await run('del', 'copy/', '--prefix')).out).toBe('2\n');
 });
 
-describe("differences from etcd's etcdctl", () => {
+describe("unlike in etcd's etcdctl,", () => {
   it('make-mirror --rev keeps the key names', async () => {
     const target = must(other.clientUrls[0], 'a URL');
     const mirror = run('make-mirror', target, '--prefix=mirrored/', '--rev=1');
@@ -226,7 +226,7 @@ it('common commands behave the same when the other commands are not loaded', asy
   }
 });
 
-it('make-mirror copies more than one request holds, and reads only its prefix', async () => {
+it('make-mirror copies more data than fits in one request, and reads only keys under --prefix', async () => {
   const value = 'v'.repeat(100_000);
   const seed = Object.fromEntries(Array.from({ length: 30 }, (_, i) => [`big/${i}`, value]));
   await using source = await startEtcd({ seed });

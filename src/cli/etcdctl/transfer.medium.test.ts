@@ -43,8 +43,8 @@ function randomData(seed: number): (fragmentsMin: number) => Buffer {
   return (fragmentsMin) => Buffer.concat(Array.from({ length: fragmentsMin + below(4) }, fragment));
 }
 
-describe.each(['json', 'yaml'])('round trip through %s', (format) => {
-  it.each([1, 2, 3])('restores a random store (seed %i)', async (seed) => {
+describe.each(['json', 'yaml'])('an export and import in %s format', (format) => {
+  it.each([1, 2, 3])('reproduces a store of random keys and values (seed %i)', async (seed) => {
     await using source = await startEtcd();
     await using target = await startEtcd();
     const data = randomData(seed);
@@ -63,7 +63,7 @@ describe.each(['json', 'yaml'])('round trip through %s', (format) => {
   });
 });
 
-it('refuses a second prefix instead of leaving its keys out', async () => {
+it('export refuses a second prefix instead of leaving its keys out', async () => {
   await using etcd = await startEtcd();
   const refusal = { code: 128, out: '', err: 'Error: export takes one prefix\n' };
   expect(await run(etcd, 'export', 'a', 'b')).toEqual(refusal);
@@ -76,7 +76,7 @@ function valuesOf(count: number, bytes: number): Record<string, string> {
 it.each([
   [{}, { ...valuesOf(150, 20_000), largest: 'x'.repeat(1_572_830) }],
   [{ maxTxnOps: 10, maxRequestBytes: 3000 }, valuesOf(50, 1000)],
-])('fits its transactions to the server limits %j', async (options, values) => {
+])('import splits its keys into transactions that fit a server with the options %j', async (options, values) => {
   await using etcd = await startEtcd(options);
   expect(await run(etcd, 'import', saved(JSON.stringify(values)))).toMatchObject({ code: 0 });
   expect(await etcd.dump()).toEqual(values);
@@ -85,14 +85,14 @@ it.each([
 it.each([
   ['the value of last must be text', 3, 1],
   ['0 of 201 keys were written, stopping at key last, whose 1600004 bytes', 1, 'x'.repeat(1.6e6)],
-])('writes nothing and reports: %s', async (message, code, last) => {
+])('import of an invalid file writes no key and reports "%s"', async (message, code, last) => {
   await using etcd = await startEtcd();
   const result = await run(etcd, 'import', saved(JSON.stringify({ ...valuesOf(200, 1), last })));
   expect(result).toMatchObject({ code, err: expect.stringContaining(message) });
   expect(await etcd.dump()).toEqual({});
 });
 
-it('reports how many keys were written when the quota runs out', async () => {
+it('import reports how many keys were written when the quota runs out', async () => {
   await using etcd = await startEtcd({ quotaBackendBytes: 400_000 });
   const { code, err } = await run(etcd, 'import', saved(JSON.stringify(valuesOf(600, 1000))));
   expect(code).toBe(1);

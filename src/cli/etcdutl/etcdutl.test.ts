@@ -7,7 +7,7 @@ import { utl } from '../../../test/cli/etcdutl/support.ts';
 import { metaRows } from '../../base/buckets.ts';
 import { LevelEngine } from '../../storage/level-engine.ts';
 
-describe('completion', () => {
+describe('shell completion', () => {
   it.each([
     [['snap'], 'snapshot\tManages etcd node snapshots\n:4\n'],
     [['snapshot', 'restore', '--data-dir', ''], ':16\n'],

@@ -13,7 +13,7 @@ it.each([
   ['3.7', '3.0.0', []],
   ['3.7', '', []],
 ])(
-  'requires release %s for stored version %j and unapplied versions %j',
+  'the oldest etcd release that can open the data is %s for cluster version %j and unapplied versions %j',
   (oldest, stored, unapplied) => {
     const get: GetRow = (key) => (key === clusterVersionRow ? Buffer.from(stored) : null);
     const entries = unapplied.map(

@@ -23,7 +23,7 @@ async function publish(id: string, priority: number, options: EtcdOptions = {}):
 
 const DISCOVERY = ['--discovery-srv=etcd.test', '--endpoints='];
 
-it('prefers the SRV record with the lowest priority', async () => {
+it('the proxy prefers the SRV record with the lowest priority', async () => {
   await publish('second', 2);
   await publish('first', 1);
   await using gateway = await startProxy('gateway', ...DISCOVERY, '--insecure-discovery');
@@ -33,7 +33,7 @@ it('prefers the SRV record with the lowest priority', async () => {
   }
 });
 
-it('uses only discovered endpoints that have a certificate for the domain', async () => {
+it('the proxy uses only discovered endpoints that have a certificate for the domain', async () => {
   const ca = new Authority();
   onTestFinished(() => rmSync(dirname(ca.certFile), { recursive: true }));
   const secure = (domain: string): EtcdOptions => {
@@ -50,7 +50,7 @@ it('uses only discovered endpoints that have a certificate for the domain', asyn
   expect(await client.get('id')).toBe('verified');
 });
 
-it('verifies discovered endpoints through HTTPS_PROXY', async () => {
+it('the proxy verifies discovered endpoints through HTTPS_PROXY', async () => {
   const ca = new Authority();
   const httpProxy = await startHttpProxy();
   vi.stubEnv('HTTPS_PROXY', httpProxy.address).stubEnv('NO_PROXY', 'none');
@@ -71,7 +71,7 @@ it('verifies discovered endpoints through HTTPS_PROXY', async () => {
   expect(await client.get('id')).toBe('etcd.test');
 });
 
-it("resolves the gateway's endpoints outside libuv's thread pool", async () => {
+it("the gateway resolves endpoint host names outside libuv's thread pool", async () => {
   await using etcd = await startEtcd({ seed: { id: 'member' } });
   const { port } = new URL(etcd.clientUrls[0] ?? '');
   const addresses = vi.spyOn(nameLookup, 'addresses');

@@ -98,7 +98,7 @@ describe('grpc-proxy', () => {
     await expect.poll(upstreamWatches).toBe(1);
   });
 
-  it('answers progress requests, keeps requested ids and sends fragments', async () => {
+  it('responds to watch progress requests, keeps client-chosen watch IDs and fragments large responses', async () => {
     const { client } = await setUp('grpc-proxy');
     const big = Buffer.alloc(600_000);
     await client.txn().do(op.put('a', big), op.put('b', big)).commit();
@@ -112,7 +112,7 @@ describe('grpc-proxy', () => {
     }
   });
 
-  it('holds a progress response for a future watch until that is cancelled', async () => {
+  it('delays a progress response until a watch that starts at a future revision is cancelled', async () => {
     const { client, direct } = await setUp('grpc-proxy');
     const later = async function* () {
       yield createRequest({ key: 'a', watchId: 1 });
@@ -128,7 +128,7 @@ describe('grpc-proxy', () => {
       expect((await stream.next()).value).toMatchObject(expected);
   });
 
-  it('detaches a client that does not read, and lets it catch up later', async () => {
+  it('detaches a client that stops reading from the shared watch, and lets it catch up later', async () => {
     const { client, direct, upstreamWatches } = await setUp('grpc-proxy');
     const slow = client.rpc.watch([createRequest({ key: 'a' })]);
     await slow.next();
@@ -219,7 +219,7 @@ describe('grpc-proxy', () => {
     expect(await direct.keys(ALL)).toEqual(['n/a', 'outside']);
   });
 
-  it('fails calls clearly while all members are down, and recovers', async () => {
+  it('returns errors while all members are down, and serves calls again once they are back', async () => {
     const { url, relay, proxy, client, direct } = await setUp('grpc-proxy');
     const watcher = client.watch('a');
     await watcher.ready();
@@ -281,7 +281,7 @@ describe('grpc-proxy', () => {
     ).rejects.toThrow('non empty Common Name (root)');
   });
 
-  it('offers only --listen-cipher-suites', async () => {
+  it('accepts only the cipher suites in --listen-cipher-suites', async () => {
     const ca = new Authority();
     onTestFinished(() => rmSync(dirname(ca.certFile), { recursive: true }));
     const { certFile, keyFile } = ca.issue();
@@ -321,7 +321,7 @@ describe('grpc-proxy', () => {
     expect(await client.get('a', CACHED)).toBeNull();
   });
 
-  it('shares a call only among requests that arrived before it was sent', async () => {
+  it('shares an upstream call only among equal requests that arrived before the call was sent', async () => {
     const batcher = new Batcher<number>();
     let calls = 0;
     const run = (key: string) => batcher.run(key, async () => ++calls);
@@ -331,7 +331,7 @@ describe('grpc-proxy', () => {
 });
 
 describe('gateway', () => {
-  it('takes endpoints in turn and skips one that is down', async () => {
+  it('forwards connections to its endpoints round-robin, and skips an endpoint that is down', async () => {
     const members = await Promise.all([...'ab'].map((id) => startEtcd({ seed: { id } })));
     const urls = members.flatMap((member) => kept(member).clientUrls);
     const { url } = kept(await startProxy('gateway', `--endpoints=127.0.0.1:1,${urls}`));
@@ -365,6 +365,6 @@ it.each([
   ['grpc-proxy', '--resolver-prefix=p', 'invalid resolver-ttl 0'],
   ['grpc-proxy', '--tls-min-version=SSL3', 'SSL3'],
   ['grpc-proxy', '--experimental-leasing-prefix=p', 'not supported'],
-])('%s refuses %s', async (command, flag, message) => {
+])('%s fails to start with the invalid flag %s', async (command, flag, message) => {
   await expect(startProxy(command, '--endpoints=127.0.0.1:1', flag)).rejects.toThrow(message);
 });

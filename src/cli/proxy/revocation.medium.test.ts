@@ -99,20 +99,20 @@ describe.each(LISTENERS)('the %s port', (listener) => {
       'leaf, sub-CA, root, revoked': [deep, team, root, revoked],
       'good leaf, its CA, root, revoked': [good, sound, root, revoked],
     }),
-  )('refuses the chain %s', async (_, chain) => {
+  )('refuses a client whose certificate chain includes a revoked CA (chain: %s)', async (_, chain) => {
     expect(await serves(...chain)).toBe(false);
     writeFileSync(crlFile, root.revoke([]));
     expect(await serves(...chain)).toBe(true);
   });
 
-  it('refuses a revoked root that is presented', async () => {
+  it('refuses a client with a revoked root CA only if the client sends that root in its chain', async () => {
     writeFileSync(crlFile, root.revoke([rootSerial]));
     expect(await serves(good, sound, root)).toBe(false);
     expect(await serves(good, sound)).toBe(true);
   });
 
   it.each(['TLSv1.2', 'TLSv1.3'] as const)(
-    'refuses a %s session from before the revocation',
+    'refuses a client that resumes a %s session after its CA was revoked',
     async (maxVersion) => {
       writeFileSync(crlFile, root.revoke([]));
       const { isServed, session } = await ask([direct, revoked], { maxVersion });

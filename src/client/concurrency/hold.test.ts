@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { startEtcd } from '../../index.ts';
 
-it('a candidate waits for a leader that has proclaimed since it queued', async () => {
+it('an election candidate keeps waiting if the leader proclaims a new value after the candidate has queued', async () => {
   await using etcd = await startEtcd({ time: 'manual' });
   const link = await etcd.link();
   const leader = await etcd.client.campaign('e', 'first');

@@ -56,8 +56,8 @@ async function setUp() {
   };
 }
 
-describe('a late attempt to join a queue', () => {
-  it.each(['lock', 'tryLock', 'campaign'] as const)('leaves no key after %s', async (method) => {
+describe('a delayed request to join a lock or election queue', () => {
+  it.each(['lock', 'tryLock', 'campaign'] as const)('has its key deleted if it arrives after %s() and release()', async (method) => {
     const { etcd, client, lease, holdNext, deliver } = await setUp();
     const inner = client.namespace('n/');
     holdNext('Txn');
@@ -110,7 +110,7 @@ describe('a late attempt to join a queue', () => {
     expect(await deliver()).toMatchObject({ code: 'NOT_FOUND' });
   });
 
-  it('does not undo a proclamation', async () => {
+  it('does not overwrite a value that the leader has since proclaimed', async () => {
     const { client, holdNext, deliver } = await setUp();
     holdNext('Txn');
     await (await client.campaign('e', 'old')).proclaim('new');
@@ -119,9 +119,9 @@ describe('a late attempt to join a queue', () => {
   });
 });
 
-describe('a late proclamation', () => {
+describe('a delayed proclaim request', () => {
   it.each(['UNAVAILABLE', 'DEADLINE_EXCEEDED'] as const)(
-    'does not undo the next one (%s)',
+    'that failed with %s does not overwrite a value proclaimed later',
     async (failure) => {
       const { client, holdNext, deliver } = await setUp();
       const leader = await client.campaign('e', 'a');
@@ -133,7 +133,7 @@ describe('a late proclamation', () => {
     },
   );
 
-  it('does not block the next ones, which keep their order', async () => {
+  it('does not block or reorder later proclaim calls', async () => {
     const { client, holdNext, deliver } = await setUp();
     const leader = await client.campaign('e', 'a');
     holdNext('Txn', 'DEADLINE_EXCEEDED');
@@ -144,9 +144,9 @@ describe('a late proclamation', () => {
   });
 });
 
-describe('a late deletion does not take the key from a later holder', () => {
+describe('a delayed delete request does not remove the key of a later lock holder', () => {
   it.each(['UNAVAILABLE', 'DEADLINE_EXCEEDED'] as const)(
-    'after a release (%s)',
+    'after a release that failed with %s',
     async (failure) => {
       const { client, lease, holdNext, deliver } = await setUp();
       const first = await client.lock('job', { lease });
@@ -176,7 +176,7 @@ describe('a late deletion does not take the key from a later holder', () => {
   });
 });
 
-it('retries grants and revocations only of leases whose id the server chooses', async () => {
+it('the client retries grants and revocations only of leases whose id the server chooses', async () => {
   const { client, holdNext, deliver } = await setUp();
   holdNext('LeaseGrant');
   const { id } = await client.rpc.leaseGrant({ ttl: 600 });
@@ -197,7 +197,7 @@ it('retries grants and revocations only of leases whose id the server chooses', 
   await lease.revoke();
 });
 
-it('retries listing alarms, but not raising or clearing one', async () => {
+it('the client retries listing alarms, but not raising or clearing one', async () => {
   const { client, holdNext } = await setUp();
   holdNext('Alarm');
   expect(await client.maintenance.alarms()).toEqual([]);
@@ -209,14 +209,14 @@ it('retries listing alarms, but not raising or clearing one', async () => {
   await expect(clear).rejects.toMatchObject(UNKNOWN);
 });
 
-it('does not retry the commit of an STM', async () => {
+it('the client does not retry the commit of an STM', async () => {
   const { client, holdNext } = await setUp();
   holdNext('Txn');
   await expect(client.stm((stm) => stm.put('a', '1'))).rejects.toMatchObject(UNKNOWN);
   expect((await client.txn().if(key('a').isMissing()).commit()).succeeded).toBe(true);
 });
 
-it('marks only reads, alarms, logins and lease calls as retryable', () => {
+it('the client marks only reads, alarms, logins and lease calls as retryable', () => {
   const retried = Object.entries(unaryMethods).filter(([, one]) => one.isRepeatable);
   const reads = /^(range|lease(TimeToLive|Leases)|.*(List|Get|[sS]tatus)|hash(KV)?|leader)$/;
   expect(

@@ -18,14 +18,14 @@ async function granted(ttl: number, keepAlive?: boolean) {
   return { ...scripted, lease, expectExpiryAt };
 }
 
-it('counts the TTL from the sending of the grant', async () => {
+it('a lease counts its TTL from the time that the grant request was sent', async () => {
   const { lease, calls, expectExpiryAt } = await granted(6, false);
   await expectExpiryAt(6000);
   await expect(lease.renew()).rejects.toBe(lease.signal.reason);
   expect(calls).toEqual([]);
 });
 
-it('does not count the time of a failed grant', async () => {
+it("a lease's TTL is not shortened by the time spent on a failed grant attempt", async () => {
   const { client, next, wait } = scriptedClient();
   const granting = client.lease(1);
   await (await next('LeaseGrant', 5000)).end(EOF);
@@ -34,7 +34,7 @@ it('does not count the time of a failed grant', async () => {
   expect((await granting).signal.aborted).toBe(false);
 });
 
-it("counts the response's TTL from the sending of the latest renewal", async () => {
+it('a lease expires one TTL after its latest renewal was sent, even if responses arrive out of order', async () => {
   const { lease, next, expectExpiryAt } = await granted(6, false);
   void lease.renew();
   const earlier = await next('LeaseKeepAlive', 1000);
@@ -55,7 +55,7 @@ it.each([
   [6, 600],
   [60, 2000],
 ])(
-  'renews a TTL of %i s after a third, and then every %i ms until it succeeds',
+  'a lease of %i s is renewed after a third of its TTL, with a retry every %i ms until one succeeds',
   async (ttl, retryMs) => {
     const { calls, clock, wait, expectExpiryAt } = await granted(ttl);
     const thirdMs = (ttl * 1000) / 3;
@@ -76,7 +76,7 @@ it.each([
   },
 );
 
-it('retries a renewal that gets no response, and fails if the lease is gone', async () => {
+it('a lease renewal is retried if it gets no response, and fails if the lease no longer exists', async () => {
   const { lease, next } = await granted(6, false);
   const renewal = outcomeOf(lease.renew());
   await (await next('LeaseKeepAlive')).end();
@@ -88,7 +88,7 @@ it.each([
   [errors.leaseNotFound, 'value'],
   [errors.permissionDenied, 'error'],
 ])(
-  'aborts its signal as soon as revoke is called, even if that gets %s',
+  'a lease aborts its signal as soon as revoke() is called, even if the server then returns %s',
   async (error, outcome) => {
     const { lease, next } = await granted(6);
     const revocation = outcomeOf(lease.revoke());
@@ -102,7 +102,7 @@ it.each([
   [6, 6000],
   [60, 10_000],
 ])(
-  'on disposal of a lease of %i s, stops waiting for the revocation after %i ms',
+  'disposing of a lease of %i s stops waiting for the revocation after %i ms',
   async (ttl, ms) => {
     const { lease, next, wait } = await granted(ttl);
     const disposal = outcomeOf(lease[Symbol.asyncDispose]());

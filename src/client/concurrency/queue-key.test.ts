@@ -54,9 +54,9 @@ async function holder(owner: 'own' | 'shared') {
   return { ...scripted, watch, hold: must(scripted.locking.value, 'the lock is held') };
 }
 
-describe('a waiter', () => {
+describe('a client waiting for a lock', () => {
   it.each([true, false])(
-    'checks the queue and its own key after each wait (key exists: %s)',
+    'rechecks the queue after each wait, and acquires the lock only if its own key exists (exists: %s)',
     async (exists) => {
       const { entry, locking, calls, next } = await contender('own');
       await entry.reply(txn(true));
@@ -91,7 +91,7 @@ describe('a waiter', () => {
     },
   );
 
-  it('that times out retries the cleanup until it deletes the key of its late request', async () => {
+  it('retries its cleanup after a timeout until it has deleted the key that its delayed request created', async () => {
     const { locking, calls, next, wait } = await contender('shared', 100);
     const first = await next('Txn', 599);
     expect([first.metadata, locking]).toStrictEqual([{}, {}]);
@@ -112,7 +112,7 @@ describe('a waiter', () => {
   });
 
   it.each(['ends', 'locks again'])(
-    'that gave up stops removing its key when its lease %s',
+    'cancels the cleanup of a timed-out attempt when the lease %s',
     async (how) => {
       const { client, lease, next } = await contender('shared', 100);
       const removal = await next('Txn', 100);
@@ -124,18 +124,18 @@ describe('a waiter', () => {
     },
   );
 
-  it('removes nothing if its entry was refused', async () => {
+  it('sends no cleanup request if the server refused its request to join the queue', async () => {
     const { entry, locking, calls } = await contender('shared');
     await entry.end(errors.permissionDenied);
     expect([locking.error, calls]).toMatchObject([{ code: 'PERMISSION_DENIED' }, []]);
   });
 });
 
-describe('a holder', () => {
+describe('the holder of a lock or leadership', () => {
   it.each([
     [COMPACTED, 0],
     [DENIED, 250],
-  ])('checks its key after its watch ends with %j', async (end, ms) => {
+  ])('checks that its key exists after the watch on that key ends with the response %j', async (end, ms) => {
     const { hold, watch, next } = await holder('own');
     await watch.send(end);
     const check = await next('Txn', 20_000);
@@ -168,14 +168,14 @@ describe('a holder', () => {
     expect(hold.signal.reason).toMatchObject({ name: 'RevisionRollbackError' });
   });
 
-  it('gives up as soon as its lease may have expired', async () => {
+  it('aborts its signal as soon as its lease may have expired', async () => {
     const { hold, clock, wait } = await holder('own');
     clock.stall(600_000);
     await wait(0);
     expect(String(hold.signal.reason)).toContain('not renewed in time');
   });
 
-  it('leaves a key alone that another process has created since', async () => {
+  it('does not delete its lost key if another process has recreated that key', async () => {
     const { hold, watch, calls, next } = await holder('shared');
     await watch.send(change('l/7', 6, null));
     expect(hold.signal.reason).toMatchObject(LOST);
@@ -209,7 +209,7 @@ describe('a holder', () => {
     ['succeeds if an earlier attempt was applied', ownKey(5, 'new'), { value: undefined }],
     ['fails if the key was created again', ownKey(8, 'new'), { error: LOST }],
     ['shares one timeout among its attempts', ownKey(5), { error: { code: 'DEADLINE_EXCEEDED' } }],
-  ])('calls proclaim, which %s', async (_, found, expected) => {
+  ])('has a proclaim() that %s', async (_, found, expected) => {
     const { hold, next, wait } = await holder('own');
     const proclaimed = outcomeOf(hold.proclaim('new', { timeoutMs: 100 }));
     await (await next('Txn')).end(EOF);

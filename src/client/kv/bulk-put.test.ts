@@ -5,7 +5,7 @@ import { putAll } from './bulk-put.ts';
 
 const pairs = Array.from({ length: 300 }, (_, i) => [`k${i}`, 'v'] as const);
 
-it('finishes the batch in flight when interrupted, and reports what was written', async () => {
+it('a bulk put finishes the batch in flight when interrupted, and reports what was written', async () => {
   const controller = new AbortController();
   const commit = async () => controller.abort(new Error('interrupted'));
   await expect(putAll(commit, pairs, controller.signal)).rejects.toThrow(
@@ -13,7 +13,7 @@ it('finishes the batch in flight when interrupted, and reports what was written'
   );
 });
 
-it('reports a batch whose response was lost', async () => {
+it('a bulk put reports a batch whose response was lost', async () => {
   const lost = new ClientError({ code: 'UNAVAILABLE', text: 'EOF', isOutcomeUnknown: true });
   await expect(putAll(() => Promise.reject(lost), pairs)).rejects.toThrow(
     '0 of 300 keys were written, stopping at key k0; 128 more may have been written',
@@ -21,7 +21,7 @@ it('reports a batch whose response was lost', async () => {
 });
 
 it.each([errors.tooManyOps, errors.requestTooLarge, new Error('message larger than max')])(
-  'halves its batches after "$message", and writes each key once',
+  'a bulk put halves its batch size after the error "$message", and writes each key once',
   async (error) => {
     const some = pairs.slice(100, 200);
     const batches: (readonly unknown[])[] = [];
@@ -33,7 +33,7 @@ it.each([errors.tooManyOps, errors.requestTooLarge, new Error('message larger th
   },
 );
 
-it('sends the largest pair first, so that an oversized one fails before any write', async () => {
+it('a bulk put sends the largest pair first, so that an oversized one fails before any write', async () => {
   const sized = [0, 1.25, 1.5, 0.5, 0.25].map(
     (mib, i) => [`${i}`, 'x'.repeat(mib * 2 ** 20)] as const,
   );

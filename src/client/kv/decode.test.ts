@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { must } from '../../base/assert.ts';
 import { decodeKeyValue, decodeWatchEvent, startEtcd } from '../../index.ts';
 
-it('decodes key-values and events from client.rpc, and throws for other input', async () => {
+it('the decode helpers convert raw key-values and events from client.rpc, and throw for other input', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });
   const { client } = etcd;
   const first = await client.find('a');

@@ -17,7 +17,7 @@ it.each([
   ['myhttps:2379', false, { host: 'myhttps', port: 2379 }, 'myhttps:2379', 'myhttps', false],
   ['unixs:///run/host:12', false, { path: '/run/host:12' }, 'localhost', 'host', true],
   ['unix:a:1.sock', false, { path: 'a:1.sock' }, 'localhost', 'a:1.sock', false],
-])('parses %s (tls option: %s)', (url, hasTls, firstHop, authority, host, isSecure) => {
+])('the endpoint %s is parsed into an address, authority and TLS mode (tls option set: %s)', (url, hasTls, firstHop, authority, host, isSecure) => {
   expect(addressOf(url, hasTls, {})).toMatchObject({ firstHop, authority, host, isSecure });
 });
 
@@ -29,14 +29,14 @@ it.each([
   ['ENOENT', 'no such file or directory'],
   ['EACCES', 'permission denied'],
   ['EOTHER', 'connect EOTHER'],
-])("reports the dial error %s with Go's message", (code, text) => {
+])("a channel reports the dial error %s with Go's message", (code, text) => {
   const address = addressOf('unix:s', false, {});
   expect(dialErrorText(address, `connect ${code}`)).toBe(
     `Error while dialing: dial unix s: connect: ${text}`,
   );
 });
 
-it('says whether a dial failed at the proxy, the DNS lookup or the handshake', () => {
+it('a dial error says whether the proxy, the DNS lookup or the handshake failed', () => {
   const direct = addressOf('host:1', false, {});
   const proxied = addressOf('host:1', false, { HTTPS_PROXY: 'http://proxy:2' });
   expect([direct, proxied].map(lookupErrorText)).toEqual(
@@ -84,7 +84,7 @@ it.each([
     false,
   ],
 ])(
-  'says whether a call may have been executed after %s',
+  'a call that fails because of %s reports whether the server may have executed it',
   async (_, frames, code, text, isUnsent) => {
     const { endpoint } = await scriptedServer(frames, frames.length === 0 ? 'end' : undefined);
     const channel = await openGrpcChannel(endpoint, OPTIONS);
@@ -101,7 +101,7 @@ it.each([
   },
 );
 
-it('does not dial again if it is closed while it connects', async () => {
+it('a channel does not dial again if it is closed while it connects', async () => {
   const { endpoint } = await scriptedServer([]);
   const channel = await openGrpcChannel(endpoint, OPTIONS);
   onTestFinished(() => channel.close());
@@ -112,7 +112,7 @@ it('does not dial again if it is closed while it connects', async () => {
   await expect(channel.connect()).rejects.toMatchObject(closed);
 });
 
-it('delivers nothing to a stream that is paused, however often it was resumed before', async () => {
+it('a paused stream receives no messages, however often it was resumed before the pause', async () => {
   const messages = Buffer.concat([1, 2, 3].map((byte) => grpcMessage(Buffer.of(byte))));
   const { endpoint } = await scriptedServer([HEAD, data(1, messages)]);
   const channel = await openGrpcChannel(endpoint, OPTIONS);
@@ -134,7 +134,7 @@ it('delivers nothing to a stream that is paused, however often it was resumed be
   stream.cancel();
 });
 
-it('resolves a host name, and names it and the scheme in its requests', async () => {
+it('a channel connects by host name, and sends the :authority and :scheme headers', async () => {
   const server = createServer();
   onTestFinished(() => void server.close());
   await once(server.listen(0, '127.0.0.1'), 'listening');

@@ -32,7 +32,7 @@ const FINAL = [
 ];
 
 describe('a write', () => {
-  it.each([...TRANSIENT, ...FINAL])('has an unknown outcome after $message', async (error) => {
+  it.each([...TRANSIENT, ...FINAL])('reports an unknown outcome after the error $message', async (error) => {
     const { client, next } = scriptedClient(['a:1', 'b:1']);
     const put = outcomeOf(client.put('k', 'v'));
     await (await next('Put')).end(error);
@@ -41,7 +41,7 @@ describe('a write', () => {
   });
 
   it.each([errors.noSpace, errors.invalidAuthToken, status('UNKNOWN')])(
-    'has certainly failed after $message',
+    'reports a definite failure after the error $message',
     async (error) => {
       const { client, next } = scriptedClient(['a:1', 'b:1']);
       const put = outcomeOf(client.put('k', 'v'));
@@ -57,7 +57,7 @@ describe('a write', () => {
     ['Txn', (client) => client.namespace('n').txn().do(op.delete('k')).commit()],
     ['Put', (client) => client.namespace('n').putJson('k', 1)],
     ['DeleteRange', (client) => client.delete('k')],
-  ])('is sent only once (%s)', async (name, write) => {
+  ])('is not retried if the connection drops during its %s request', async (name, write) => {
     const { client, calls, next, wait } = scriptedClient();
     const written = outcomeOf(write(client));
     await (await next(name)).end(EOF);
@@ -66,7 +66,7 @@ describe('a write', () => {
   });
 
   it.each([REFUSED, errors.notSupportedForLearner])(
-    'goes to the next endpoint after $message',
+    'is retried at the next endpoint after the error $message',
     async (error) => {
       const { client, next } = scriptedClient(['a:1', 'b:1']);
       const put = outcomeOf(client.put('k', 'v'));
@@ -86,7 +86,7 @@ describe('a write', () => {
   });
 
   it.each([REFUSED, errors.noSpace])(
-    'still reports an unknown outcome if its retry fails with $message',
+    'keeps the unknown outcome of its first attempt if the retry fails with $message',
     async (error) => {
       const { client, next } = scriptedClient();
       const put = outcomeOf(client.put('k', 'v', { repeatable: true, timeoutMs: 75 }));
@@ -122,7 +122,7 @@ describe('a write', () => {
   it.each([
     ['no response message', []],
     ['more than one response message', [{}, {}]],
-  ])('does not succeed with %s', async (text, responses) => {
+  ])('fails with INTERNAL and an unknown outcome if the server sends %s', async (text, responses) => {
     const { client, next } = scriptedClient();
     const put = outcomeOf(client.put('k', 'v'));
     const call = await next('Put');
@@ -135,7 +135,7 @@ describe('a write', () => {
     [EOF, 1],
     [REFUSED, 0],
     [errors.noSpace, 0],
-  ])('calls onUnanswered only if it may still be applied (%s)', async (error, count) => {
+  ])('calls onUnanswered after an error only if the server may yet apply the write (error: %s)', async (error, count) => {
     const { connection, next } = scriptedClient();
     const onUnanswered = vi.fn();
     outcomeOf(connection.call(unaryMethods.put, {}, { onUnanswered }));
@@ -145,7 +145,7 @@ describe('a write', () => {
 });
 
 describe('a read', () => {
-  it.each(TRANSIENT)('is retried after $message, even as a transaction', async (error) => {
+  it.each(TRANSIENT)('is retried after the error $message, even if it is a read-only transaction', async (error) => {
     const { client, next } = scriptedClient();
     const read = outcomeOf(client.namespace('n').txn().do(op.get('k')).commit());
     await (await next('Txn')).end(error);
@@ -153,7 +153,7 @@ describe('a read', () => {
     expect(read.value).toMatchObject({ revision: 5 });
   });
 
-  it.each(FINAL)('fails after $message', async (error) => {
+  it.each(FINAL)('fails without a retry after the error $message', async (error) => {
     const { client, next } = scriptedClient();
     const read = outcomeOf(client.get('k'));
     await (await next('Range')).end(error);
@@ -172,7 +172,7 @@ describe('a read', () => {
     expect(read.error).toMatchObject({ text: 'EOF' });
   });
 
-  it('shares one listener of its signal with other calls, and leaves none', async () => {
+  it('shares one abort listener with other calls on the same signal, and removes it afterwards', async () => {
     const { client, clock, next } = scriptedClient();
     const stop = new AbortController();
     const reads = [...'abc'].map((key) => outcomeOf(client.get(key, { signal: stop.signal })));
@@ -210,7 +210,7 @@ describe('a login', () => {
     },
   );
 
-  it('is shared, outlives the call that began it, and survives a refusal of an older token', async () => {
+  it('is shared by concurrent calls even if the first times out, and is repeated once per rejected token', async () => {
     const { client, next } = scriptedClient(['a:1'], { username: 'u' });
     const hasty = outcomeOf(client.put('k', 'v', { timeoutMs: 10 }));
     for (const key of 'ab') outcomeOf(client.get(key));
@@ -234,7 +234,7 @@ describe('a login', () => {
     expect((await next('Range')).metadata).toEqual({ token: 'new' });
   });
 
-  it('fails over, and is dropped if authentication is off', async () => {
+  it('fails over to other endpoints, and lets the call proceed without a token if auth is disabled', async () => {
     const onNeedlessLogin = vi.fn();
     const { client, next } = scriptedClient(['a:1', 'b:1', 'c:1'], { ...LOGIN, onNeedlessLogin });
     outcomeOf(client.put('k', 'v'));
@@ -253,7 +253,7 @@ describe('a login', () => {
     expect((await next('Range')).metadata).toEqual({ token: 't' });
   });
 
-  it('does not precede an explicit Authenticate', async () => {
+  it('is not sent automatically before an explicit Authenticate call', async () => {
     const { client, next } = scriptedClient(['a:1'], LOGIN);
     outcomeOf(client.rpc.authenticate({ name: 'other' }));
     expect((await next('Authenticate')).requests).toMatchObject([{ name: 'other' }]);

@@ -15,8 +15,8 @@ const member = (url: string, isLearner = false) => ({
   isLearner,
 });
 
-describe('a silent endpoint', () => {
-  it('has its reads and watches failed over, but not its writes or pinned calls', async () => {
+describe('an endpoint that does not respond to a call', () => {
+  it('loses its reads and watches to another endpoint, but keeps writes and calls pinned to it', async () => {
     const { client, calls, next, wait, openUrls } = scriptedClient(URLS, { token: 't' });
     const written = outcomeOf(client.put('k', 'v'));
     const put = await next('Put');
@@ -54,7 +54,7 @@ describe('a silent endpoint', () => {
     expect([written.value?.revision, openUrls()]).toEqual([5, ['b:1', 'c:1']]);
   });
 
-  it.each(['answers its probe', 'is no worse than the other'])('is kept if it %s', async (how) => {
+  it.each(['answers its probe', 'is no worse than the other'])('stays in use if it %s', async (how) => {
     const { client, calls, next, wait } = scriptedClient(['a:1', 'b:1']);
     const read = outcomeOf(client.get('k', { timeoutMs: 400 }));
     const call = await next('Range');
@@ -72,7 +72,7 @@ describe('a silent endpoint', () => {
     expect([read.value, client.endpoints, calls]).toEqual([null, ['a:1', 'b:1'], []]);
   });
 
-  it('has one interval to answer its probe before the others are probed', async () => {
+  it('gets one interval to respond to a health probe before the other endpoints are probed', async () => {
     const { client, calls, next, wait } = scriptedClient(['a:1', 'b:1']);
     outcomeOf(client.get('k'));
     const call = await next('Range');
@@ -123,7 +123,7 @@ describe('dialing', () => {
   });
 });
 
-describe('new endpoints', () => {
+describe('updated endpoint lists', () => {
   it('preserve the order and connections of the endpoints that remain', async () => {
     const { client, next, openUrls } = scriptedClient([...URLS, 'a:1']);
     expect(client.endpoints).toEqual(URLS);
@@ -149,7 +149,7 @@ describe('new endpoints', () => {
     [['https://a'], [member('http://c'), member('https://d')], ['https://d']],
     [['https://a'], [member('http://c'), member('d:1')], ['https://a']],
   ])(
-    'from the member list include no learner, and never give up TLS (%j)',
+    'from the member list exclude learners, and never replace TLS with plaintext (initial list: %j)',
     async (urls, members, expected) => {
       const { client, next } = scriptedClient(urls);
       void client.syncEndpoints();
@@ -159,7 +159,7 @@ describe('new endpoints', () => {
     },
   );
 
-  it('are fetched at each syncIntervalMs, also after a failure', async () => {
+  it('are fetched every syncIntervalMs, even after a failed fetch', async () => {
     const { runtime, next } = scriptedClient();
     await using client = connectWith('a:1, b:1', { syncIntervalMs: 100 }, runtime);
     await (await next('MemberList', 100)).end(errors.permissionDenied);

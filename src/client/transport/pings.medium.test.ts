@@ -2,7 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { startEtcd } from '../../kit/embed/member.ts';
 import { connect } from '../client.ts';
 
-it('resumes a watch after too_many_pings, and pings half as often each time', async () => {
+it('the client resumes a watch after too_many_pings, and pings half as often each time', async () => {
   // grpc-js logs each new interval.
   const logged = vi.spyOn(console, 'error').mockReturnValue();
   onTestFinished(() => logged.mockRestore());

@@ -47,25 +47,25 @@ async function callWith(dialMs: (n: number) => number, options: ConnectionOption
   return { ...(await result), openChannels: open.size };
 }
 
-it.each([2010, 3000, 9000, 19_000])('connects when every dial takes %i ms', async (ms) => {
+it.each([2010, 3000, 9000, 19_000])('the client connects when every dial takes %i ms', async (ms) => {
   const result = await callWith(() => ms, { timeoutMs: 30_000 });
   expect(result).toMatchObject({ code: 'OK', openChannels: 1 });
   expect(result.ms).toBeLessThan(ms + 1000);
 });
 
-it.each([NEVER, 5000])('does not wait for a first dial that takes %d ms', async (ms) => {
+it.each([NEVER, 5000])('a call succeeds on a second dial without waiting for a first dial that takes %d ms', async (ms) => {
   const result = await callWith((n) => (n === 0 ? ms : 1), {});
   expect(result).toMatchObject({ code: 'OK', openChannels: 1 });
   expect(result.ms).toBeLessThan(3000);
 });
 
-it('fails within its timeout and closes every channel if no dial completes', async () => {
+it('a call fails within its timeout and closes every channel if no dial completes', async () => {
   const result = await callWith(() => NEVER, {});
   expect(result).toMatchObject({ code: 'UNAVAILABLE', openChannels: 0 });
   expect(result.ms).toBeLessThanOrEqual(10_000);
 });
 
-it('gives the first login its own timeout, before that of the call', async () => {
+it("the first login is limited by dialTimeoutMs, and the call's own timeout starts after it", async () => {
   const login = { username: 'u', password: 'p', timeoutMs: 1000 };
   const run = (dialTimeoutMs: number, responseMs?: number) =>
     callWith(() => 3000, { ...login, dialTimeoutMs }, responseMs);

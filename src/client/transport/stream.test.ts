@@ -5,7 +5,7 @@ import { errors } from '../../base/errors.ts';
 
 const BLOB = { blob: Buffer.of(1) };
 
-it('retries with a fresh token, but only before the first response', async () => {
+it('a streaming call retries with a fresh token, but only before the first response', async () => {
   const { client, next } = scriptedClient(['a:1'], { username: 'u' });
   const chunks = client.maintenance.snapshot();
   const first = chunks.next();
@@ -30,14 +30,14 @@ it.each([
   ['its requests cannot be read twice', [{}].values(), EOF, 1000],
   ['the error is final', [{}], errors.permissionDenied, 1000],
   ['no time is left', [{}], EOF, 25],
-])('does not retry if %s', async (_, requests, error, timeoutMs) => {
+])('a streaming call does not retry if %s', async (_, requests, error, timeoutMs) => {
   const { client, next } = scriptedClient();
   const first = outcomeOf(client.rpc.snapshot(requests, { timeoutMs }).next());
   await (await next('Snapshot')).end(error);
   expect(first.error).toMatchObject({ method: 'Maintenance/Snapshot' });
 });
 
-it('fails over from a failed or removed endpoint only before the first response', async () => {
+it('a streaming call fails over from a failed or removed endpoint only before the first response', async () => {
   const { client, calls, next, wait, openUrls } = scriptedClient(['a:1', 'b:1']);
   const chunks = client.maintenance.snapshot();
   void chunks.next();
@@ -52,7 +52,7 @@ it('fails over from a failed or removed endpoint only before the first response'
   expect([(await chunks.next()).done, calls, openUrls()]).toEqual([true, [], []]);
 });
 
-it('pauses for a slow reader, and is cancelled when the reader stops iterating', async () => {
+it('a response stream pauses for a slow reader, and is cancelled when the reader stops iterating', async () => {
   const { client, next, wait } = scriptedClient();
   const chunks = client.maintenance.snapshot();
   void chunks.next();
@@ -69,7 +69,7 @@ it('pauses for a slow reader, and is cancelled when the reader stops iterating',
   expect(call.isCancelled).toBe(true);
 });
 
-it('applies an explicit timeout to the whole stream', async () => {
+it('an explicit timeout covers the whole duration of a stream', async () => {
   const { client, next, wait } = scriptedClient();
   const chunks = client.maintenance.snapshot({ timeoutMs: 100 });
   void chunks.next();
@@ -84,7 +84,7 @@ it.each([
   ['leaseKeepAlives', 'LeaseKeepAlive', true],
   ['watch', 'Watch', false],
 ] as const)(
-  'does not half-close %s while responses are outstanding',
+  'the client does not half-close a %s stream while responses are outstanding',
   async (method, name, closes) => {
     const { client, next } = scriptedClient();
     void client.rpc[method]([{}, {}]).next();
@@ -97,7 +97,7 @@ it.each([
 );
 
 it.each(['reads on', 'leaves later', 'has left'])(
-  'reports an error from the request iterator once if the reader %s',
+  'a streaming call reports an error from the request iterator once if the reader %s',
   async (how) => {
     const { client, connection, callbackErrors, next, wait } = scriptedClient();
     const error = new Error('no more');
@@ -117,7 +117,7 @@ it.each(['reads on', 'leaves later', 'has left'])(
   },
 );
 
-it('closes the request iterator once the stream has ended', async () => {
+it('a streaming call closes its request iterator once the stream has ended', async () => {
   const { client, connection, next, wait } = scriptedClient();
   let isReleased = false;
   async function* requests() {

@@ -49,7 +49,7 @@ const INCOMPLETE: typeof FATAL = [
 ];
 
 it.each([...FATAL, ...INCOMPLETE])(
-  'fails a call with a specific error given %s',
+  'a call fails with an error that explains the TLS mistake: %s',
   async (_, tls, text) => {
     await using client = connect(demanding.clientUrls, { tls: { ca, ...tls }, timeoutMs });
     const error = await client.put('a', 'b').catch((thrown) => thrown);
@@ -60,7 +60,7 @@ it.each([...FATAL, ...INCOMPLETE])(
   },
 );
 
-it('reports a swapped cert and key to logins and watches, and without a server', async () => {
+it('logins and watches report a swapped TLS cert and key, and the error needs no running server', async () => {
   const urls = [...lenient.clientUrls, 'unixs:///nonexistent/etcd:1'];
   const options = { tls: { ca, cert: key, key: cert }, timeoutMs, syncIntervalMs: 1 };
   await using client = connect(urls, options);
@@ -72,7 +72,7 @@ it('reports a swapped cert and key to logins and watches, and without a server',
   await expect(client.lock('a')).rejects.toThrow('swapped');
 });
 
-it.each(INCOMPLETE)('connects despite %s if the server needs no client cert', async (_, tls) => {
+it.each(INCOMPLETE)('the client connects despite %s if the server needs no client cert', async (_, tls) => {
   await using client = connect(lenient.clientUrls, { tls: { ca, ...tls } });
   expect(await client.get('a')).toBeNull();
 });
@@ -85,12 +85,12 @@ it.each<[string, TlsOptions]>([
     'a key with its passphrase',
     { ca, cert, key: [{ pem: encrypted('pkcs8'), passphrase: 'word' }] },
   ],
-])('accepts %s', async (_, tls) => {
+])('the client connects with TLS options that contain %s', async (_, tls) => {
   await using client = connect(demanding.clientUrls, { tls });
   expect(await client.get('a')).toBeNull();
 });
 
-it('uses a plaintext endpoint even if the TLS cert and key are swapped', async () => {
+it('the client uses a plaintext endpoint even if the TLS cert and key are swapped', async () => {
   await using plain = await startEtcd();
   const urls = [...lenient.clientUrls, ...plain.clientUrls];
   await using client = connect(urls, { tls: { ca, cert: key, key: cert } });

@@ -5,7 +5,7 @@ import { Authority } from '../../../test/support/certificates.ts';
 import { connect, startEtcd } from '../../index.ts';
 
 it.runIf(process.platform !== 'win32')(
-  'verifies a unixs socket by its file name without the port',
+  'the client verifies a unixs socket by its file name without the port',
   async () => {
     const ca = new Authority();
     const directory = dirname(ca.certFile);

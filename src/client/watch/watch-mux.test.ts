@@ -28,7 +28,7 @@ function setUp(options: ConnectionOptions = {}) {
   return { ...scripted, watch };
 }
 
-describe('a watch resumes', () => {
+describe('an interrupted watch resumes', () => {
   it.each([
     ['after its creation', 0, [], 6],
     ['at a past start revision', 3, [], 3],
@@ -88,7 +88,7 @@ describe('a watch resumes', () => {
     expect(first.isCancelled).toBe(true);
   });
 
-  it('with a growing pause, and without a timeout', async () => {
+  it('with increasing backoff, and never times out', async () => {
     const { watch, clock, next } = setUp({ timeoutMs: 50 });
     const { failures } = watch();
     await (await next('Watch')).reply(CREATED);
@@ -141,7 +141,7 @@ describe('a watch resumes', () => {
     [3, 1, 1],
     [9, 5, 0],
   ])(
-    'from start revision %i at store revision %i, and checks for a rollback %i times',
+    'from start revision %i at store revision %i, with %i reads to check for a revision rollback',
     async (startRevision, revision, count) => {
       const { watch, calls, next } = setUp();
       const { failures } = watch({ startRevision });
@@ -183,7 +183,7 @@ describe('watches on one stream', () => {
     expect(call.isCancelled).toBe(true);
   });
 
-  it('all fail once with its final error, and stay closed', async () => {
+  it('each fail once if the stream gets a non-retryable error, and are not reopened', async () => {
     const { watch, calls, next, wait } = setUp();
     const watches = [watch(), watch()];
     const call = await next('Watch');
@@ -198,7 +198,7 @@ describe('watches on one stream', () => {
     expect(calls).toEqual([]);
   });
 
-  it('all get a cancellation without an ID', async () => {
+  it('are all cancelled by a cancel response that has no watch ID', async () => {
     const { watch, next } = setUp();
     const watches = [watch(), watch()];
     const call = await next('Watch');
@@ -207,7 +207,7 @@ describe('watches on one stream', () => {
     expect(call.isCancelled).toBe(true);
   });
 
-  it('extend only the default timeout while earlier watches are being created', async () => {
+  it('get extra time while queued behind other watch creations, unless their timeout is explicit', async () => {
     const { watch, next, wait } = setUp({ timeoutMs: 100 });
     const watches = [watch(), watch(), watch({}, { timeoutMs: 100 })];
     const late = [{ code: 'DEADLINE_EXCEEDED', method: 'Watch/Watch' }];
@@ -229,12 +229,12 @@ describe('watches on one stream', () => {
   });
 });
 
-describe('a refused watch', () => {
+describe('a watch that the server refuses', () => {
   it.each([
     [errors.invalidAuthToken, 4],
     [errors.permissionDenied, 2],
     [errors.compacted, 1],
-  ])('reports "%s" after %i logins', async ({ message }, logins) => {
+  ])('reports the error "%s" after %i login attempts', async ({ message }, logins) => {
     const { watch, calls, next } = setUp({ username: 'u' });
     const { messages } = watch();
     for (let i = 0; i < logins; i++) {
@@ -261,7 +261,7 @@ describe('a refused watch', () => {
   });
 });
 
-describe('a progress response', () => {
+describe('a watch progress response', () => {
   const PROGRESS = { ...at(9), watchId: -1 };
   const REQUEST = { case: 'progressRequest' };
 
@@ -284,7 +284,7 @@ describe('a progress response', () => {
     return { ...scripted, ...watched, call };
   }
 
-  it('skips a watch that began to catch up after the request, and is requested again', async () => {
+  it('is withheld from a watch that began catching up after the progress request, and is requested again', async () => {
     const { watch, call, messages } = await requested(false);
     const behind = watch({ startRevision: 5 });
     const current = watch();
@@ -304,7 +304,7 @@ describe('a progress response', () => {
     ]);
   });
 
-  it('that may precede events is held until two probes pass without an event', async () => {
+  it('that may have overtaken events is delayed until two probe watches complete with no new event', async () => {
     const { call, messages, next } = await requested(true);
     await call.send(PROGRESS);
     await (await next('Watch', 150)).send(CREATED);
@@ -317,7 +317,7 @@ describe('a progress response', () => {
   });
 
   it.each(['request', 'response'])(
-    'that may precede events is held only until its revision arrives, and defers a second %s',
+    'that overtook events is delivered once they arrive, and a second progress %s waits until then',
     async (second) => {
       const { call, handle, messages, next } = await requested(true);
       await call.send(PROGRESS, change('k', 9));
@@ -329,7 +329,7 @@ describe('a progress response', () => {
     },
   );
 
-  it('that is being held is dropped if a probe fails, and can be requested again', async () => {
+  it('that is waiting for earlier events is dropped if a probe watch fails, and can be requested again', async () => {
     const { call, handle, messages, next } = await requested(true);
     await call.send(PROGRESS);
     await (await next('Watch', 200)).end(EOF);
@@ -337,7 +337,7 @@ describe('a progress response', () => {
     expect([messages, call.requests]).toMatchObject([[], [REQUEST]]);
   });
 
-  it('that is being held is not delivered to a watch cancelled meanwhile', async () => {
+  it('that is waiting for earlier events is not delivered to a watch cancelled during the wait', async () => {
     const { watch, call, handle, messages, next } = await requested(true);
     const other = watch({ startRevision: 10 });
     await call.send({ ...CREATED, watchId: 1 }, PROGRESS);
@@ -347,7 +347,7 @@ describe('a progress response', () => {
   });
 });
 
-it('a watch fails, instead of resuming past an event, if its delivery throws', async () => {
+it('a watch fails, instead of skipping an event, if delivering that event throws', async () => {
   const { connection, calls, next, wait } = setUp();
   const error = new Error('bug');
   const failures: unknown[] = [];

@@ -59,7 +59,7 @@ function setUp() {
   return { clock, listeners, starts, watch, report: () => respond(listeners[0], { watchId: -1 }) };
 }
 
-it('resumes a watch from its last event, whatever a progress response has claimed', async () => {
+it('a watch resumes after its last event, regardless of the revision in a progress response', async () => {
   const { clock, listeners, starts, watch, report } = setUp();
   const reports = await watch(3);
   report();
@@ -71,7 +71,7 @@ it('resumes a watch from its last event, whatever a progress response has claime
   expect(starts).toEqual([3]);
 });
 
-it('withholds a stale progress response from a watch that is catching up', async () => {
+it('the client withholds a stale progress response from a watch that is catching up', async () => {
   const { watch, report } = setUp();
   const [first, second] = [await watch(0), await watch(3)];
   report();

@@ -19,7 +19,7 @@ const BACKGROUND = { 'etcd-node-background': 'true' };
 const ALL = { prefix: '' };
 
 describe('a watcher', () => {
-  it('pauses at 4 MiB of unread events, and continues after the last one', async () => {
+  it('pauses at 4 MiB of unread events, and later resumes after the last event that it buffered', async () => {
     const { client, calls, next } = scriptedClient();
     const watcher = client.watch('k');
     const first = await next('Watch');
@@ -45,7 +45,7 @@ describe('a watcher', () => {
       { code: 'UNKNOWN', text: 'odd' },
     ],
     [COMPACTED, { code: 'OUT_OF_RANGE', compactRevision: 8 }],
-  ])('delivers its events before %j, and then keeps failing', async (end, error) => {
+  ])('delivers buffered events and then throws on every read after the cancel response %j', async (end, error) => {
     const { client, next } = scriptedClient();
     const watcher = client.watch('k');
     await (await next('Watch')).send(CREATED, change('k', 6), end);
@@ -119,7 +119,7 @@ describe('a mirror', () => {
     return { ...scripted, call, stop, mirror: await opening };
   }
 
-  it('reports each change once, with its previous pair, across a compaction', async () => {
+  it('reports each change once, with the previous key-value, even across a compaction', async () => {
     const events: WatchEvent[] = [];
     const { mirror, call, next } = await mirrored((event) => events.push(event));
     await call.send(change('a', 6, 'w'));
@@ -164,7 +164,7 @@ describe('a mirror', () => {
   });
 
   it.each([0, 1])(
-    'rechecks its initial keys only after an outage between two pages (failed page: %i)',
+    'verifies its initial load only if an outage fell between two range pages (index of failed page: %i)',
     async (failing) => {
       const { client, calls, next } = scriptedClient();
       void client.mirror(ALL);
@@ -178,7 +178,7 @@ describe('a mirror', () => {
   );
 
   it.each([errors.compacted, errors.futureRev])(
-    'reloads all keys in one request if a page fails with $message',
+    'reloads all keys in one request if a paginated read fails with $message',
     async (error) => {
       const { client, next } = scriptedClient();
       const opening = client.mirror(ALL);
@@ -192,7 +192,7 @@ describe('a mirror', () => {
   );
 
   it.each(['permission denied', 'aborted', 'callback', 'the mirror is closed (CANCELED)'])(
-    'serves no stale value once it has stopped: %s',
+    'throws on every read once it has stopped (reason: %s)',
     async (why) => {
       const { mirror, call, stop, callbackErrors } = await mirrored(() => {
         throw new Error('callback');
@@ -208,8 +208,8 @@ describe('a mirror', () => {
   );
 });
 
-describe('an observer', () => {
-  it('reports each leader value once, across no leader, an outage and a compaction', async () => {
+describe('an election observer', () => {
+  it('reports each leader value once, despite a period without a leader, an outage and a compaction', async () => {
     const { client, next } = scriptedClient();
     const values: string[] = [];
     const follow = async () => {
@@ -285,7 +285,7 @@ describe('the history of a key', () => {
   it.each([
     ['PERMISSION_DENIED', [DENIED]],
     ['DEADLINE_EXCEEDED', []],
-  ])('fails with %s instead of being partial', async (code, end) => {
+  ])('fails with %s instead of returning only some of the changes', async (code, end) => {
     const { client, calls, next, wait } = scriptedClient();
     const history = outcomeOf(client.history('k', { timeoutMs: 20 }));
     await (await next('Range')).reply({ kvs: [pair('k', 5)] });
@@ -298,7 +298,7 @@ describe('the history of a key', () => {
 it.each([
   ['a2 b2 c2 e2', 'b2 c3 d3', ['a>', 'c>c', '>d', 'e>']],
   ['b2', 'a3 b2 c3', ['>a', '>c']],
-])('lists the changes from %s to %s', async (before, after, expected) => {
+])('changesOf lists the keys that differ between two revisions (before: %s; after: %s)', async (before, after, expected) => {
   const { client, next } = scriptedClient();
   const changes: string[] = [];
   const list = async () => {

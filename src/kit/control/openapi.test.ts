@@ -38,7 +38,7 @@ function schemaOf({ content }: Content): Schema {
 const templateOf = (path: string): string =>
   path.replace(/\/\d+/, '/{id}').replace(/\/m\d+/, '/{name}');
 
-it('serves every documented route, with the documented request and response', async () => {
+it('the control API serves every documented route, with the documented request and response', async () => {
   const called = new Set<string>();
   const call = async (method: string, path: string, body?: object): Promise<Described> => {
     const route = `${method} ${templateOf(path)}`;
@@ -115,7 +115,7 @@ it('serves every documented route, with the documented request and response', as
   expect([...called].sort()).toEqual(documented.toSorted());
 }, 120_000);
 
-it('serves no route that is not documented', async () => {
+it('the control API serves no route that is not documented', async () => {
   const store = await post('/stores');
   const cluster = await post('/clusters', { size: 1 });
   const owned = [`${cluster.path}/leader`, `${store.path}/link`, `${store.path}/fail`];

@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import { ProcessState } from './process-routes.ts';
 
-it("returns the kit's first 100 warnings once, and removes its listener on disposal", () => {
+it("the control API returns the test kit's first 100 warnings once, and stops collecting on disposal", () => {
   using on = vi.spyOn(process, 'on');
   const state = new ProcessState({});
   // Emitting them would print them.

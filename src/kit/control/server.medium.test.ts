@@ -18,7 +18,7 @@ const refusal = (status: number, text: string) => ({
   body: { error: expect.stringContaining(text) },
 });
 
-describe('stores', () => {
+describe('stores created through the control API', () => {
   it('are isolated between parallel callers, each with its own clock', async () => {
     const stores = await Promise.all([0, 1, 2].map(() => post('/stores')));
     for (const [i, store] of stores.entries()) {
@@ -34,7 +34,7 @@ describe('stores', () => {
     expect(dumps).toEqual([{ k0: '1' }, {}, { k2: '1' }]);
   });
 
-  it('are seeded, forked, reset and closed', async () => {
+  it('can be seeded, forked, reset and closed', async () => {
     const seed = { a: 'x', b: { base64: '/w==' } };
     const store = await post('/stores', { seed });
     await gatewayPut(store, 'c');
@@ -51,7 +51,7 @@ describe('stores', () => {
     expect((await post(`${fork.path}/dump`)).keys).toEqual({ ...seed, c: '1' });
   });
 
-  it('serve their history, differences and server log, and take null as no value', async () => {
+  it('serve key history, revision diffs and the server log, and treat null request fields as omitted', async () => {
     const store = await post('/stores', { seed: { a: { base64: '/w==' } }, tls: null });
     await gatewayPut(store, 'a');
     expect(await post(`${store.path}/history`, { key: 'a' })).toMatchObject({
@@ -65,7 +65,7 @@ describe('stores', () => {
     expect(JSON.stringify(await get('/openapi.json'))).toContain('deleteRange, txn');
   });
 
-  it('list a hold that no call reached as an unhit fault', async () => {
+  it('report a /hold fault in unhitFaults on close if no call matched it', async () => {
     const { path } = await post('/stores');
     const hold = await post(`${path}/hold`, { method: 'txn', prefix: null });
     const late = await send('POST', `${hold.path}/reached`, { timeout: 1 });
@@ -73,7 +73,7 @@ describe('stores', () => {
     expect((await close(path)).unhitFaults).toMatchObject([{ path: hold.path }]);
   });
 
-  it('come with their CA and credentials', async () => {
+  it('are returned with their CA certificate and credentials', async () => {
     const store = await post('/stores', { tls: true, auth: { rootPassword: 'secret' } });
     const login = { username: 'root', password: 'secret' };
     expect(store).toMatchObject(login);
@@ -81,7 +81,7 @@ describe('stores', () => {
     expect(await client.auth.isEnabled()).toBe(true);
   });
 
-  it('are limited, counting forks, clusters and those that are still starting', async () => {
+  it('are limited by --max-stores, which counts forks, clusters and stores that are starting', async () => {
     await using own = await open({ storesMax: 2 });
     expect((await own.send('POST', '/stores', { seed: { '': 'x' } })).status).toBe(400);
     const started = await Promise.all([1, 2, 3].map(() => own.send('POST', '/stores')));
@@ -93,7 +93,7 @@ describe('stores', () => {
     await own.post('/clusters', { size: 1 });
   });
 
-  it('fail an advance with 404 if they are closed during it', async () => {
+  it('respond with 404 to a clock advance if they are closed while it runs', async () => {
     const store = await post('/stores');
     await gateway(store, 'lease/grant', { ID: 7, TTL: 5 });
     await gatewayPut(store, 'a', { lease: 7 });
@@ -142,7 +142,7 @@ describe('stores', () => {
   });
 });
 
-it('crashes, partitions and restarts the members of a cluster', async () => {
+it('the control API can crash, partition and restart the members of a cluster', async () => {
   const { path, names } = await post('/clusters', {
     size: 3,
     electionTimeout: '500ms',
@@ -162,8 +162,8 @@ it('crashes, partitions and restarts the members of a cluster', async () => {
   expect(await send('POST', `${path}/leader`)).toEqual(refusal(409, 'no leader'));
 });
 
-describe('faults', () => {
-  it('are listed until they are hit, also after a clear, a reset and a close', async () => {
+describe('faults injected through the control API', () => {
+  it('stay in unhitFaults until a call triggers them, even if they are cleared or the store is reset', async () => {
     const store = await post('/stores');
     const hit = await post(`${store.path}/fail`, { method: 'put' });
     const missed = await post(`${store.path}/fail`, { method: 'txn' });
@@ -186,7 +186,7 @@ describe('faults', () => {
     expect(again).toEqual(refusal(400, 'is stopped'));
   });
 
-  it('are limited in number, and only those already hit are evicted', async () => {
+  it('are limited in number, and only those that a call has triggered are evicted', async () => {
     await using own = await open({ faultsMax: 2 });
     const store = await own.post('/stores');
     const missed = await own.post(`${store.path}/fail`, { method: 'txn' });
@@ -199,7 +199,7 @@ describe('faults', () => {
   });
 });
 
-describe('refuses', async () => {
+describe('the control API refuses', async () => {
   const store = (await post('/stores', { time: 'real' })).path;
   const link = (await post(`${store}/link`)).path;
   const cleared = (await post(`${(await post(`${store}/fail`)).path}/clear`)).path;
@@ -232,12 +232,12 @@ describe('refuses', async () => {
     [`${cluster}/partition`, { groups: [['m1'], ['n2']] }, 'unknown member n2'],
     [`${cluster}/partition`, { groups: ['m1'] }, 'groups[0] must be an array'],
     [`${cluster}/advance`, { duration: 1e300 }, 'at most 48h'],
-  ])('a mistake: %s %j', async (path, body, text) => {
+  ])('an invalid request to %s with the body %j', async (path, body, text) => {
     expect(await send('POST', path, body)).toEqual(refusal(400, text));
   });
 
   it.each(['seed', 'dataDir', 'walDir', 'certFile', 'listenClientUrls', 'host'])(
-    'a path or address in %s',
+    'a request that sets a file path or network address through the field %s',
     async (field) => {
       const body = { [field]: 'package.json' };
       expect(await send('POST', '/stores', body)).toEqual(refusal(400, field));
@@ -264,7 +264,7 @@ describe('refuses', async () => {
     [`${store}/heal`, {}, 409, 'no fault is active'],
     [`${link}/heal`, {}, 409, 'no fault is active'],
     [`${cleared}/clear`, {}, 409, 'no fault is active'],
-  ])('a request that would have no effect: %s %j', async (path, body, status, text) => {
+  ])('a request to %s with the body %j, which would have no effect', async (path, body, status, text) => {
     expect(await send('POST', path, body)).toEqual(refusal(status, text));
   });
 
@@ -286,7 +286,7 @@ describe('refuses', async () => {
     await get(store);
   });
 
-  it("another API's token", async () => {
+  it('the token of another control API instance', async () => {
     await using other = await open();
     const headers = { authorization: `Bearer ${other.token}` };
     expect((await send('GET', store, undefined, headers)).status).toBe(401);

@@ -45,7 +45,7 @@ async function errorsOf(options: SimulationOptions): Promise<string[]> {
 }
 
 describe.each(LOSSES)('after a %s of the leader', (kind) => {
-  it("a worker that handles no errors fails only with '3.7'", async () => {
+  it("a worker that writes without error handling fails only with behaveAs '3.7'", async () => {
     await simulate({ ...optionsOf(put, kind), behaveAs: 'etcd-node' });
     const { message } = await failureOf({ ...optionsOf(put, kind), behaveAs: '3.7' });
     expect(message).toMatch(/^seed 1: w1 failed: .*request timed out/);
@@ -59,7 +59,7 @@ describe.each(LOSSES)('after a %s of the leader', (kind) => {
     ]);
   });
 
-  it("a forwarded call hangs with '3.7', unless its connection is refused", async () => {
+  it("a call forwarded to the leader times out only with behaveAs '3.7', and never if the leader crashed", async () => {
     const options = optionsOf(timeToLive, kind);
     expect(await errorsOf({ ...options, behaveAs: 'etcd-node' })).toEqual([]);
     expect(await errorsOf({ ...options, behaveAs: '3.7' })).toEqual(
@@ -69,7 +69,7 @@ describe.each(LOSSES)('after a %s of the leader', (kind) => {
 });
 
 it.each(['member-pause', 'member-partition'] as const)(
-  "etcd3's renewal hangs after a %s of the leader only with '3.7'",
+  "an etcd3 lease renewal times out after a %s of the leader only with behaveAs '3.7'",
   async (kind) => {
     const holder: SimulationWorker = async ({ client, clock }) => {
       await useFollower(client);
@@ -86,7 +86,7 @@ it.each(['member-pause', 'member-partition'] as const)(
   },
 );
 
-it('warns of a deviation from etcd, unless behaveAs is given', async () => {
+it('a simulation warns of a deviation from etcd, unless behaveAs is given', async () => {
   // The real warning appears once in a process, which other test files share.
   using warn = vi.spyOn(warnings, 'warnOfDeviation').mockImplementation(() => undefined);
   const options = optionsOf(put, 'member-crash');
@@ -103,7 +103,7 @@ it('warns of a deviation from etcd, unless behaveAs is given', async () => {
   ]);
 });
 
-it.each([3.7, '3.6', null])('refuses behaveAs: %o', async (behaveAs) => {
+it.each([3.7, '3.6', null])('simulate() refuses the invalid behaveAs value %o', async (behaveAs) => {
   await expect(simulate({ workers: [() => {}], behaveAs } as never)).rejects.toThrow(
     "behaveAs must be 'etcd-node' or '3.7', not ",
   );

@@ -48,7 +48,7 @@ async function expectNoLeak(): Promise<void> {
   expect(await real.client.get('leak')).toBeNull();
 }
 
-describe.each([true, false])('with simulateGlobals: %s', (simulateGlobals) => {
+describe.each([true, false])('with simulateGlobals set to %s,', (simulateGlobals) => {
   describe.each(['connected', 'not yet connected'])('a real client that is %s', (state) => {
     it.each<[string, () => Put, string]>([
       ['this package', () => putWith(connect), 'a call of a real client'],
@@ -56,7 +56,7 @@ describe.each([true, false])('with simulateGlobals: %s', (simulateGlobals) => {
       ['etcd3', putWithEtcd3, 'is not simulated'],
       ['node:http', putWithHttp, 'is not simulated'],
       ['fetch', () => (key) => gatewayPut(real, key), 'fetch()'],
-    ])('sends nothing: %s', async (_, open, text) => {
+    ])('fails the simulation and sends no request if a worker uses it (client: %s)', async (_, open, text) => {
       const put = open();
       if (state === 'connected') await put('warm');
       const workers = [() => put('leak').then(String, String)];
@@ -68,7 +68,7 @@ describe.each([true, false])('with simulateGlobals: %s', (simulateGlobals) => {
   });
 
   it.each([true, false])(
-    'a worker that resumes after the run sends nothing (timer: %s)',
+    'a worker that resumes after the simulation cannot write to a real server (uses a timer: %s)',
     async (hasTimer) => {
       let release = () => {};
       const released = new Promise<void>((resolve) => {
@@ -94,7 +94,7 @@ describe.each([true, false])('with simulateGlobals: %s', (simulateGlobals) => {
   );
 });
 
-it('outside code that a worker wakes sends nothing', async () => {
+it('code outside the simulation cannot write to a real server when a worker wakes it', async () => {
   let enqueue = (_key: string) => {};
   const queue = new Promise<string>((resolve) => {
     enqueue = resolve;
@@ -105,13 +105,13 @@ it('outside code that a worker wakes sends nothing', async () => {
   await expectNoLeak();
 });
 
-it('a watch of a real client is refused', async () => {
+it('a simulated worker cannot open a watch with a real client', async () => {
   const { client } = real;
   const error = await failureOf({ workers: [() => client.watch('a')] });
   expect(error.message).toContain('a call of a real client');
 });
 
-it('the option etcd3 refuses a client from outside, which stays usable', async () => {
+it('an etcd3 client created outside the simulation is refused in a worker, and works afterwards', async () => {
   const put = putWithEtcd3();
   const error = await failureOf({ etcd3, workers: [() => put('leak')] });
   expect(error.message).toContain('call new Etcd3() or load its module in the worker');
@@ -119,7 +119,7 @@ it('the option etcd3 refuses a client from outside, which stays usable', async (
   await expectNoLeak();
 });
 
-it('other code uses real clients while a simulation runs', async () => {
+it('code outside a simulation can use real clients while the simulation runs', async () => {
   const stop = new AbortController();
   const options = { ...QUIET, etcd3, seeds: 1e9, signal: stop.signal, workers: [() => {}] };
   const outcome = simulate(options).catch(String);

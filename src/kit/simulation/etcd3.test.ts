@@ -40,7 +40,7 @@ async function story(url: string): Promise<unknown[]> {
   return [...seen, await client.get('a').exec().catch(nameOf)];
 }
 
-it('the library behaves as it does over real gRPC', async () => {
+it('the etcd3 library behaves the same in a simulation as over real gRPC', async () => {
   await using etcd = await startEtcd();
   const expected = await story(etcd.clientUrls.join());
   expect(expected).toContainEqual({ a: '1', b: '1+' });
@@ -48,7 +48,7 @@ it('the library behaves as it does over real gRPC', async () => {
   expect(timeline.join()).toContain('w1 Put at m1 finished');
 });
 
-it('maps the hosts option to the simulated members', async () => {
+it("etcd3's hosts option selects among the simulated members", async () => {
   const worker = async () => {
     const client = new Etcd3({ hosts: ['https://a.invalid', 'https://b.invalid'] });
     for (let i = 0; i < 20; i++) await client.get('a');
@@ -57,7 +57,7 @@ it('maps the hosts option to the simulated members', async () => {
   expect(new Set(timeline.join().match(/(?<=Range at )m\d/g))).toEqual(new Set(['m1', 'm2']));
 });
 
-it('a retry by the library applies a put twice when the response is lost', async () => {
+it("the etcd3 library's retry applies a put twice when the response is lost", async () => {
   const worker: SimulationWorker = async ({ client }) => {
     await new Etcd3({ hosts }).put('a').value('1');
     expect((await client.find('a'))?.version).toBe(2);
@@ -65,7 +65,7 @@ it('a retry by the library applies a put twice when the response is lost', async
   await run(worker, { faults: [{ at: 0, kind: 'connection-reset', target: 'w1', on: 'Put' }] });
 });
 
-it('deadlines follow simulated time', async () => {
+it("etcd3's call deadlines expire in simulated time", async () => {
   const worker: SimulationWorker = async ({ clock }) => {
     await clock.sleep('1s');
     const deadline = Date.now() + 2000;
@@ -76,7 +76,7 @@ it('deadlines follow simulated time', async () => {
   await run(worker, { faults: [{ at: 0, kind: 'worker-partition', target: 'w1' }] });
 });
 
-it('a watch reconnects after a crash of the member', async () => {
+it('an etcd3 watch reconnects after its simulated member crashes', async () => {
   const worker: SimulationWorker = async ({ client }) => {
     const watcher = await new Etcd3({ hosts }).watch().key('a').create();
     await once(watcher, 'disconnected');
@@ -87,7 +87,7 @@ it('a watch reconnects after a crash of the member', async () => {
   await run(worker, { faults: [{ at: '1s', kind: 'member-crash', target: 'm1', duration: '1s' }] });
 });
 
-it('fail() fails the seed even if the library swallows the exception', async () => {
+it('fail() fails the simulation even if the etcd3 library swallows the exception', async () => {
   const onElected =
     (handle: SimulationWorker): SimulationWorker =>
     (context) => {
@@ -105,6 +105,6 @@ it.each([
   [{ etcd3: Etcd3 }, "import * as etcd3 from 'etcd3'"],
   [{ etcd3: { Etcd3: class {} } }, 'in version 1.1'],
   [{ simulateGlobals: false }, 'must be true with the option etcd3'],
-])('refuses %o', async (options, text) => {
+])('simulate() refuses the invalid etcd3 configuration %o', async (options, text) => {
   await expect(run(() => {}, options as never)).rejects.toThrow(text);
 });

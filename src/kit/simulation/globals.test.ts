@@ -20,7 +20,7 @@ function run(worker: SimulationWorker, options: Partial<SimulationOptions> = {})
 
 afterEach(() => void vi.useRealTimers());
 
-describe('in a worker', () => {
+describe('in a simulated worker,', () => {
   it.each<[string, () => Promise<unknown>]>([
     ['setTimeout', () => new Promise((resolve) => setTimeout(resolve, 3000))],
     ['node:timers', () => new Promise((resolve) => importedSetTimeout(resolve, 3000))],
@@ -99,7 +99,7 @@ describe('in a worker', () => {
     expect(await drawn(2)).not.toBe(first);
   });
 
-  it('connect() reaches the simulated cluster, under any name', async () => {
+  it('connect() reaches the simulated cluster, whatever host name it is given', async () => {
     const worker = async () => {
       await connect('https://etcd.invalid:2379').put('a', '1');
       const client = connect(['one.invalid:2379', 'two.invalid:2379']);
@@ -109,7 +109,7 @@ describe('in a worker', () => {
     expect((await run(worker, { members: 3 })).timeline.join()).toContain('Range at m2 finished');
   });
 
-  it('timers stop during a pause and die in a crash', async () => {
+  it('timers are suspended while the worker is paused, and cancelled when it crashes', async () => {
     const worker: SimulationWorker = ({ log }) => {
       const startMs = Date.now();
       setTimeout(() => log(`fired after ${Math.round((Date.now() - startMs) / 1000)} s`), 2000);
@@ -122,7 +122,7 @@ describe('in a worker', () => {
     expect(await fired('worker-crash')).toEqual(['fired after 2 s']);
   });
 
-  it('calls and timers keep the run going after the function has returned', async () => {
+  it('pending calls and timers keep the simulation running after the worker function has returned', async () => {
     const { timeline, simulatedMs } = await run(({ log }) => {
       setInterval(() => {}, 100).unref();
       const client = connect('etcd.invalid:2379');
@@ -132,14 +132,14 @@ describe('in a worker', () => {
     expect(simulatedMs).toBeLessThan(9000);
   });
 
-  it('the signal aborts even if the function has returned', async () => {
+  it('the abort signal fires at shutdown even if the worker function has already returned', async () => {
     const { timeline } = await run(({ signal, log }) => {
       signal.addEventListener('abort', () => log('stopping'));
     });
     expect(timeline.join()).toContain('w1 stopping');
   });
 
-  it("the AbortError of the worker's signal is a normal return", async () => {
+  it("throwing the AbortError of the worker's signal counts as a normal return", async () => {
     await expect(run(({ signal }) => sleep(60_000, 0, { signal }))).resolves.toBeDefined();
   });
 
@@ -148,14 +148,14 @@ describe('in a worker', () => {
     ['fetch()', () => fetch('data:,').catch(String)],
     ['real I/O', () => readFile(import.meta.filename)],
     ['a real timer', ({ random }) => random() < 0.2 && capturedSetTimeout(() => {}, 1)],
-  ])('%s is reported', async (text, worker) => {
+  ])('using %s fails the simulation as nondeterministic', async (text, worker) => {
     const error = await failureOf({ ...SIMULATED, seeds: 100, workers: [worker] });
     expect(error.message).toContain(`is nondeterministic: ${text}`);
   });
 });
 
-describe('outside the workers', () => {
-  it('time is real, also in code that a worker wakes', async () => {
+describe('outside the simulated workers,', () => {
+  it('clocks show real time, even in code that a worker wakes', async () => {
     const stop = new AbortController();
     let wake = () => {};
     const outside = new Promise<void>((resolve) => {
@@ -186,7 +186,7 @@ describe('outside the workers', () => {
     expect(globals()).toEqual(before);
   });
 
-  it('fake timers and console output change nothing', async () => {
+  it('fake timers and console output do not affect a simulation', async () => {
     const worker: SimulationWorker = async ({ log }) => {
       console.debug('output');
       await new Promise((resolve) => setTimeout(resolve, Math.random() * 1000));

@@ -10,7 +10,7 @@ import { expect, it } from 'vitest';
 import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { simulate } from './simulate.ts';
 
-it('output through pino and the standard streams passes, and appears once', async () => {
+it("a worker's output through pino and stdout appears once, and does not fail the simulation", async () => {
   const program = `
     const logger = require('pino')();
     async function worker({ client }) {
@@ -31,13 +31,13 @@ it('output through pino and the standard streams passes, and appears once', asyn
   ).toBe('first,second,third,passed');
 });
 
-it('a worker may append to a log file', async () => {
+it('a worker can append to a log file without failing the simulation', async () => {
   const path = join(mkdtempSync(join(tmpdir(), 'etcd-log-')), 'log');
   await simulate({ ...QUIET, workers: [() => appendFile(path, 'line\n')] });
   expect(readFileSync(path, 'utf8')).toBe('line\nline\n');
 });
 
-it.each([true, false])('computation passes with simulateGlobals: %s', async (simulateGlobals) => {
+it.each([true, false])('zlib and crypto return their usual results in a worker with simulateGlobals set to %s', async (simulateGlobals) => {
   const compute = async () => [
     await promisify(zlib.gunzip)(zlib.gzipSync('text')),
     await promisify(zlib.inflate)('not compressed').catch(({ code }) => code),
@@ -50,7 +50,7 @@ it.each([true, false])('computation passes with simulateGlobals: %s', async (sim
   expect(zlib.gunzip).toBe(gunzip);
 });
 
-it('a wait for the real thread pool fails the seed', async () => {
+it('a simulation fails if a worker waits for work on the real thread pool', async () => {
   const saved = promisify(zlib.gzip);
   const error = await failureOf({ workers: [() => saved('text')] });
   expect(error.message).toContain('outside the simulation');

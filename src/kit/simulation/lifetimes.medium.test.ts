@@ -63,7 +63,7 @@ async function play(faults: readonly ScheduledFault[], duration = 1700) {
   return { writes, notes: trace.notes, counted: plan.schedule.map((one) => effective.has(one)) };
 }
 
-describe('a fault lasts for its duration', { timeout: 120_000 }, () => {
+describe('a simulated fault lasts for its scheduled duration', { timeout: 120_000 }, () => {
   const [FROM_MS, TO_MS] = [400, 1500];
   const OTHER_TIMES = {
     'ends during it': [200, 500],
@@ -172,7 +172,7 @@ describe('the count of faults that had an effect', () => {
     variant,
   }));
 
-  it.each([...FORMS, ...variants])('includes %o', async (form) => {
+  it.each([...FORMS, ...variants])('includes the scheduled fault %o', async (form) => {
     expect((await play([during(form, 100, 3000)], 3000)).counted).toEqual([true]);
   });
 
@@ -204,7 +204,7 @@ describe('the count of faults that had an effect', () => {
   });
 });
 
-it("the target 'leader' selects the newest leader, not a stale one", async () => {
+it("the fault target 'leader' selects the newest leader, not a stale one", async () => {
   const pause = { kind: 'member-pause', target: 'leader' } as const;
   const { notes } = await play([during(pause, 100, 5000), during(pause, 4000, 5000)], 5000);
   const paused = notes.map(({ text }) => text).filter((text) => text.endsWith('fault: pause'));

@@ -55,8 +55,8 @@ function optionsOf(watcher: SimulationWorker<State>): SimulationOptions<State> {
   };
 }
 
-describe('faults during a recovery', { timeout: 600_000 }, () => {
-  it("find within 100 seeds that etcd3's watcher loses events, and ours does not", async () => {
+describe('faults injected during the recovery from an earlier fault', { timeout: 600_000 }, () => {
+  it("make etcd3's watcher lose events within 100 seeds, while this package's watcher loses none", async () => {
     const error = await simulate({ ...optionsOf(withEtcd3), seeds: 100 }).catch((thrown) => thrown);
     expect(error).toBeInstanceOf(SimulationError);
     expect(error.message).toContain('the watcher missed jobs/');

@@ -18,7 +18,7 @@ const writer: SimulationWorker = async ({ client, clock, signal, name }) => {
   }
 };
 
-describe('a schedule written by hand', () => {
+describe('an explicit fault schedule', () => {
   const options = { ...QUIET, members: 3, duration: '6s', workers: [writer] };
 
   it.each<[Omit<ScheduledFault, 'at'>, RegExp]>([
@@ -37,13 +37,13 @@ describe('a schedule written by hand', () => {
       /Put at m\d finished[^,]*,[^,]*calls Range[^,]*,[^,]*paused/,
     ],
     [{ kind: 'compaction' }, /compaction up to revision/],
-  ])('injects %o', async (fault, effect) => {
+  ])('injects the fault %o', async (fault, effect) => {
     const { timeline, faults } = await simulate({ ...options, faults: [{ at: '1s', ...fault }] });
     expect(timeline.join()).toMatch(effect);
     expect(faults).toEqual({ [fault.kind]: 1 });
   });
 
-  it('delivers a write after later ones, and before the check', async () => {
+  it('with late-delivery applies a write after later writes, and before the final check runs', async () => {
     await simulate({
       ...options,
       faults: [{ at: 0, kind: 'late-delivery', target: 'w1', duration: '4s' }],
@@ -57,7 +57,7 @@ describe('a schedule written by hand', () => {
     });
   });
 
-  it('is an error if a fault is never injected', async () => {
+  it('causes an error if one of its faults is never injected', async () => {
     const faults = [{ at: 0, kind: 'worker-pause', target: 'w1', on: 'Txn' }] as const;
     await expect(simulate({ ...options, faults })).rejects.toThrow(/no seed injected .* on: 'Txn'/);
   });
@@ -70,7 +70,7 @@ describe('a schedule written by hand', () => {
     [1, { kind: 'disk', target: 'm1', duration: 0 }],
     [3, { kind: 'member-crash', target: 'm1' }],
     [3, { kind: 'member-pause', target: 'm1' }],
-  ])('is an error if it can have no effect on %i members: %o', async (members, fault) => {
+  ])('causes an error if a cluster of %i members cannot be affected by the fault %o', async (members, fault) => {
     const crash = { at: 0, kind: 'member-crash', target: 'm1' } as const;
     const faults = [...(members > 1 ? [crash] : []), { at: 500, ...fault }];
     await expect(simulate({ ...options, duration: '1s', members, faults })).rejects.toThrow(
@@ -78,7 +78,7 @@ describe('a schedule written by hand', () => {
     );
   });
 
-  it.each(['network split', 'one-way cut'])('always cuts a link for a %s', (variant) => {
+  it.each(['network split', 'one-way cut'])('always cuts at least one link between members for a %s', (variant) => {
     for (let seed = 1; seed <= 20; seed++) {
       const random = seededRandom(seed);
       const quiet = { settings: {}, flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false };
@@ -110,13 +110,13 @@ describe('a schedule written by hand', () => {
     [{ at: undefined }, "a fault's at needs a duration"],
     [{ at: '6s' }, 'at must be less than the option duration'],
     [{ duration: 'long' }, "a fault's duration needs a duration"],
-  ])('is refused with %o', async (fields, text) => {
+  ])('is refused if a fault has the invalid fields %o', async (fields, text) => {
     const fault = { at: 0, kind: 'worker-pause', target: 'w1', ...fields } as ScheduledFault;
     await expect(simulate({ ...options, faults: [fault] })).rejects.toThrow(text);
   });
 });
 
-it.each([1, 2, 3, 4])('the faults of seed %i, as a schedule, give the same trace', async (seed) => {
+it.each([1, 2, 3, 4])('replaying the random faults of seed %i as an explicit schedule gives the same trace', async (seed) => {
   const options = { duration: '15s', workers: [writer, writer] };
   const play = (faults: SimulationOptions['faults']) =>
     new Run(planOf({ ...options, faults }), seed, 'first').play();
@@ -125,7 +125,7 @@ it.each([1, 2, 3, 4])('the faults of seed %i, as a schedule, give the same trace
   expect((await play(injected)).trace.hash).toBe(trace.hash);
 });
 
-describe('shrinking', () => {
+describe("shrinking a failed simulation's fault schedule", () => {
   const pause = (at: number, duration: number) =>
     ({ at, kind: 'worker-pause', target: 'w1', duration }) as const;
   const faults = [pause(100, 10), pause(500, 900), pause(2000, 10), pause(3000, 900)];
@@ -140,7 +140,7 @@ describe('shrinking', () => {
   };
   const options = { duration: '9s', faults, workers: [sleeper] };
 
-  it('keeps the faults that the same error needs, and prints them as options', async () => {
+  it('keeps only the faults needed to reproduce the error, and prints them as options', async () => {
     const { message, schedule } = await failureOf(options);
     expect(schedule).toEqual([faults[1], faults[3]]);
     const printed = message.split('It still fails with 2 of its 4 faults:')[1];
@@ -148,7 +148,7 @@ describe('shrinking', () => {
     expect(again.message).toContain('stalled twice');
   });
 
-  it('reports that the seed also fails without faults', async () => {
+  it('reports when the simulation fails even without faults', async () => {
     const { message, schedule } = await failureOf({ ...options, faults: [pause(100, 10)] });
     expect(message).toContain('It also fails with { faults: [] }.');
     expect(schedule).toEqual([]);

@@ -16,7 +16,7 @@ async function writer({ client, clock, random, signal }: SimulationContext): Pro
 
 afterEach(() => void vi.useRealTimers());
 
-describe('a seed', () => {
+describe('a seeded simulation', () => {
   const options = { workers: [writer, writer], faults: 'all', duration: '5s' } as const;
 
   it('is deterministic with concurrent simulations and under fake timers', async () => {
@@ -27,7 +27,7 @@ describe('a seed', () => {
     expect(await hashOf(1)).toBe(one);
   });
 
-  it('replays responses that are encoded in steps, lease queries and logins', async () => {
+  it('is deterministic with large responses, lease queries and logins', async () => {
     const worker: SimulationWorker = async ({ client, connect }) => {
       const lease = await client.lease(10);
       for (let i = 0; i < 40; i++) await client.put(`k${i}`, 'v'.repeat(40_000), { lease });
@@ -80,13 +80,13 @@ describe('a fault takes effect:', () => {
   });
 });
 
-it("compacts regularly among 'all' faults", async () => {
+it("a simulation with faults: 'all' injects at least one compaction per seed on average", async () => {
   const options = { seeds: 4, members: 1, duration: '10s', faults: 'all' } as const;
   const { faults } = await simulate({ ...options, workers: [writer] });
   expect(faults.compaction).toBeGreaterThanOrEqual(options.seeds);
 });
 
-it("leaves late delivery out of 'all'", async () => {
+it("a simulation with faults: 'all' injects no late-delivery fault", async () => {
   const kindsOf = async (faults: SimulationOptions['faults']) =>
     Object.keys((await simulate({ ...QUIET, faults, workers: [() => {}] })).faults);
   expect([...(await kindsOf('all')), 'late-delivery']).toEqual(
@@ -94,7 +94,7 @@ it("leaves late delivery out of 'all'", async () => {
   );
 });
 
-it('shows keys, values and revisions in the timeline, but no password', async () => {
+it("a simulation's timeline shows keys, values and revisions, but no password", async () => {
   const worker: SimulationWorker = async ({ client }) => {
     await client.put('a', '1');
     await client.put('big', 'v'.repeat(5000));
@@ -121,8 +121,8 @@ it('shows keys, values and revisions in the timeline, but no password', async ()
   expect(timeline).not.toContain('secret');
 });
 
-describe('a run fails', () => {
-  it('with what a worker threw', async () => {
+describe('a simulation fails', () => {
+  it('with the error that a worker threw', async () => {
     const cause = new RangeError('too far');
     const error = await failureOf({ seed: 7, workers: { walker: () => Promise.reject(cause) } });
     expect(error).toMatchObject({ seed: 7, cause, isNondeterministic: false });
@@ -134,11 +134,11 @@ describe('a run fails', () => {
     ['setup failed: undefined', { setup: () => Promise.reject() }],
     ['w1 did not return within 5 s', { workers: [({ clock }) => clock.sleep('1h')] }],
     ['clock.sleep needs a duration', { workers: [({ clock }) => clock.sleep('soon')] }],
-  ])('with "%s"', async (text, options) => {
+  ])('with the message "%s" if a user callback misbehaves', async (text, options) => {
     expect((await failureOf({ workers: [() => {}], ...options })).message).toContain(text);
   });
 
-  it('with its last calls in the message', async () => {
+  it('with an error message that lists the last calls', async () => {
     const error = await failureOf({
       workers: [({ client }) => client.put('a', '1')],
       check: () => false,
@@ -146,7 +146,7 @@ describe('a run fails', () => {
     expect(error.message).toContain('w1 calls Put at m1 (put "a" = "1")');
   });
 
-  it('with the reason of its signal', async () => {
+  it('with the abort reason when its signal is aborted', async () => {
     const stop = new AbortController();
     const workers = [() => stop.abort('enough')];
     await expect(simulate({ workers, seeds: 1e9, signal: stop.signal })).rejects.toBe('enough');
@@ -206,7 +206,7 @@ it.each([
   [{ duration: '1 minute' }, 'duration needs a duration'],
   [{ simulateGlobals: 'yes' }, 'simulateGlobals must be true or false'],
   [{ check: true }, 'check must be a function'],
-])('refuses %o', async (options, text) => {
+])('simulate() refuses the invalid options %o', async (options, text) => {
   const given = { workers: [writer], ...options } as SimulationOptions;
   await expect(simulate(given)).rejects.toThrow(text);
 });

@@ -75,7 +75,7 @@ const TIMER_ERRORS: [string, SimulationWorker][] = [
 describe.each([
   { simulateGlobals: false, cases: ERRORS },
   { simulateGlobals: true, cases: [...ERRORS, ...TIMER_ERRORS] },
-])('with simulateGlobals $simulateGlobals, the seed fails', ({ simulateGlobals, cases }) => {
+])('with simulateGlobals set to $simulateGlobals, a simulation fails', ({ simulateGlobals, cases }) => {
   it.each(cases)('on an error in %s', async (_, culprit) => {
     const listeners = () => [
       process.listeners('uncaughtException'),
@@ -91,12 +91,12 @@ describe.each([
   });
 });
 
-it('fails on a rejection in the last event of a run', async () => {
+it('a simulation fails on an unhandled rejection in its final check', async () => {
   const error = await failureOf({ workers: [() => {}], check: () => void Promise.reject(cause) });
   expect(error.message).toContain('check failed with an unhandled rejection: planted');
 });
 
-describe.each([false, true])('with simulateGlobals %s', (simulateGlobals) => {
+describe.each([false, true])('with simulateGlobals set to %s, a simulation', (simulateGlobals) => {
   const forgetful: SimulationWorker = ({ client }) => void client.get('a').then(fail);
   const shutdown: SimulationWorker = ({ client, signal }) =>
     signal.addEventListener('abort', () => void client.put('a', '').then(fail));
@@ -105,7 +105,7 @@ describe.each([false, true])('with simulateGlobals %s', (simulateGlobals) => {
     ['the last worker', { workers: [forgetful] }, 'w1'],
     ['the check', { workers: [() => {}], check: forgetful }, 'check'],
     ['a shutdown', { workers: [shutdown] }, 'w1'],
-  ])('fails on an error after a call that %s does not await', async (_, options, name) => {
+  ])('fails on an unhandled rejection that follows a call which %s did not await', async (_, options, name) => {
     const { message } = await failureOf({ ...options, simulateGlobals });
     expect(message).toContain(`${name} failed with an unhandled rejection: planted`);
   });
@@ -122,7 +122,7 @@ describe.each([false, true])('with simulateGlobals %s', (simulateGlobals) => {
   });
 });
 
-it('fails on an error of a crashed worker that another one resumes', async () => {
+it("a simulation fails if a crashed worker's code throws after another worker resumes it", async () => {
   const { message } = await failureOf({
     faults: [{ at: 100, kind: 'worker-crash', target: 'w1', duration: 100 }],
     setup: () => ({ waiting: [] as (() => void)[] }),
@@ -138,7 +138,7 @@ it('fails on an error of a crashed worker that another one resumes', async () =>
   expect(message).toContain('w1 failed with an error after its crash: planted');
 });
 
-it('refuses a generator function, whose body would never run', async () => {
+it('simulate() refuses a generator function, whose body would never run', async () => {
   async function* generator() {
     yield fail();
   }
@@ -147,7 +147,7 @@ it('refuses a generator function, whose body would never run', async () => {
   }
 });
 
-it('suggests simulateGlobals when real randomness makes two runs differ', async () => {
+it('a simulation suggests simulateGlobals when real randomness makes two runs differ', async () => {
   const { message } = await failureOf({ workers: [({ client }) => client.put(randomUUID(), '')] });
   expect(message).toMatch(/two runs differ.*the option simulateGlobals/);
 });

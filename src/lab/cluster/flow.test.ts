@@ -18,16 +18,16 @@ function send(bytes: number, given: Partial<Shape>) {
   return { from, flow, shape, receivedAfter };
 }
 
-it('delays data', () => {
+it('a proxied connection delivers data only after delayMs', () => {
   expect([499, 1].map(send(10, { delayMs: 500 }).receivedAfter)).toEqual([0, 10]);
 });
 
-it('throttles data', () => {
+it('a proxied connection limits its throughput to bytesPerSecond', () => {
   const { receivedAfter } = send(2500, { bytesPerSecond: 1000 });
   expect([999, 1000, 1000].map(receivedAfter)).toEqual([1000, 2000, 2500]);
 });
 
-it('stops reading when its queue is full, and delivers nothing after a discard', () => {
+it('a proxied connection stops reading when its queue is full, and delivers nothing once it is discarded', () => {
   const { from, flow, shape, receivedAfter } = send(5 * 1024 * 1024, { isHeld: true });
   expect(from.isPaused()).toBe(true);
   flow.discard();

@@ -10,6 +10,6 @@ it.each([
   [[`[1] LOG:  ${FORKED}`, 'FATAL:  could not start WAL streaming'], FORKED],
   [[`LOG:  ${FORKED}`, 'LOG:  started streaming WAL'], undefined],
   [['FATAL:  the database system is starting up'], undefined],
-])("finds PostgreSQL's reason in %j", (lines, reason) => {
+])('postgresErrorIn extracts the cause of a PostgreSQL failure, if any, from the log lines %j', (lines, reason) => {
   expect(postgresErrorIn(lines)).toBe(reason);
 });

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { freePort } from '../../../test/support/ports.ts';
 import { PeerProxy } from './peer-proxy.ts';
 
-it('holds the connections of one caller, and resumes the established ones', async () => {
+it("the peer proxy stalls only an isolated member's traffic, and resumes its established connections on healing", async () => {
   const received: string[] = [];
   const server = createServer((socket) => {
     socket.on('error', () => undefined).on('data', (data) => received.push(String(data)));

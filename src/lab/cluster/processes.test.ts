@@ -6,7 +6,7 @@ import { IS_POSIX } from '../../../test/support/posix.ts';
 import { must } from '../../base/assert.ts';
 import { asUser, Processes } from './processes.ts';
 
-it('kills a frozen child process on close', async ({ skip }) => {
+it('closing the lab kills a child process even if it is frozen', async ({ skip }) => {
   skip(!IS_POSIX);
   const dir = mkdtempSync(join(tmpdir(), 'etcd-lab-guard-'));
   const lost: string[] = [];
@@ -22,7 +22,7 @@ it('kills a frozen child process on close', async ({ skip }) => {
   await expect.poll(() => lost).toEqual(['sleeper']);
 });
 
-it('removes only the environment variables that would redirect or break the lab', () => {
+it('child processes inherit all environment variables except those that would redirect or break the lab', () => {
   const passed = `PATRONI_LOG_LEVEL PATRONI_LOG_TRACEBACK_LEVEL PATRONI_NAMESPACE PATRONI_SCOPE
     PATRONI_ETCD3_USERNAME PATRONI_RESTAPI_PASSWORD PGTZ PGCTLTIMEOUT PGCONNECT_TIMEOUT`;
   const withheld = `PATRONI_NAME PATRONI_ETCD3_HOSTS PATRONI_ETCD_URL PATRONI_CONSUL_HOST DCS_URL

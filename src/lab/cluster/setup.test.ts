@@ -36,7 +36,7 @@ describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
   it.each([
     [{}, /:1[2-4]\d01$/],
     [{ spreadPorts: true }, /:[23]\d\d01$/],
-  ])('with %j chooses a port that matches %s', async (options, port) => {
+  ])('with the options %j gives etcd a client port that matches %s', async (options, port) => {
     expect(endpointOf((await prepared(options)).directory, 'etcd1')).toMatch(port);
   });
 
@@ -54,7 +54,7 @@ describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
     expect([versions.etcd, programs.etcd]).toEqual([`etcd 3.6.1 (${bin}/etcd)`, [`${bin}/etcd`]]);
   });
 
-  it('can have members that behave as etcd', async () => {
+  it('configures its members with ext-behave-as 3.7 if behavesAsEtcd is set', async () => {
     const { versions, directory } = await prepared({ behavesAsEtcd: true });
     expect(versions.etcd).toBe('etcd-node behaving as etcd 3.7');
     expect(memberConfigOf(directory, 'etcd1')).toMatchObject({ 'ext-behave-as': '3.7' });
@@ -67,7 +67,7 @@ describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
     [{ postgresBin: '' }, '--postgres-bin is empty'],
     [{ patroni: '' }, '--patroni is empty'],
     [{ config: '' }, '--config is empty'],
-  ])('refuses %j', async (options, message) => {
+  ])('refuses the invalid options %j', async (options, message) => {
     await expect(prepared(options)).rejects.toThrow(message);
   });
 });

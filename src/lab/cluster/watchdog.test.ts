@@ -21,7 +21,7 @@ function setUp(watchdog: object) {
   return { folder, expired, attached };
 }
 
-it('expires once without keepalives, and not after it was disarmed', async () => {
+it('the emulated watchdog fires once if keepalives stop, and never after it is disarmed', async () => {
   const { folder, expired, attached } = setUp({ driver: 'testing', device: 'pipe' });
   await attached;
   const expiredAfter = (message: string, ms: number): string[] => {
@@ -36,6 +36,6 @@ it('expires once without keepalives, and not after it was disarmed', async () =>
   expect(expiredAfter('', 60_000)).toEqual(['pg1']);
 });
 
-it.each(['default', 'testing'])('refuses a non-pipe device with the driver %s', (driver) =>
+it.each(['default', 'testing'])('the emulated watchdog refuses a device that is not a pipe (driver: %s)', (driver) =>
   expect(setUp({ driver, device: 'pg1.yml' }).attached).rejects.toThrow('could reset this machine'),
 );

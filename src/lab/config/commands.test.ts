@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { COMMANDS_WARNING, describeCommands } from './commands.ts';
 
-it('lists each command once, without its passwords', () => {
+it('the warning about shell commands in a configuration lists each command once, without passwords', () => {
   const postgresql = {
     callbacks: { on_start: 'curl https://me:hunter2@example.com' },
     create_replica_methods: ['wal_e', 'copy', 'basebackup'],
@@ -18,6 +18,6 @@ it('lists each command once, without its passwords', () => {
   ]);
 });
 
-it('does not warn without a command', () => {
+it('describeCommands returns no warning for a configuration without shell commands', () => {
   expect(describeCommands({ settings: { postgresql: { use_slots: true } } })).toBe('');
 });

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { appliedConfigOf, readDirectory } from './directory.ts';
 import { writeFiles } from './files.ts';
 
-it('reads the dynamic configuration while nodes are being rewound or cloned', () => {
+it("the lab can read Patroni's dynamic configuration while nodes are being rewound or cloned", () => {
   const folder = mkdtempSync(join(tmpdir(), 'etcd-lab-directory-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const plan = { folder, nodes: 3, members: 1, isTls: false, firstPort: 12_300 };

@@ -25,7 +25,7 @@ function configOf(args: readonly string[], env: Record<string, string>) {
 }
 
 it.each([true, false])(
-  'writes member configuration files that the server accepts (TLS: %s)',
+  'the lab writes etcd configuration files that the server accepts (TLS enabled: %s)',
   (isTls) => {
     const plan = { folder: '/lab', nodes: 3, members: 3, isTls, firstPort: 12_300 };
     writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, into);

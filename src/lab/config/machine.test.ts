@@ -8,7 +8,7 @@ const MACHINE = {
   buffersBytesMax: 2 ** 30,
 };
 
-it('keeps the libraries that are installed, and loads none from another directory', () => {
+it('the lab removes libraries from shared_preload_libraries if they are missing or in another directory', () => {
   expect(misfitOf(MACHINE, 'shared_preload_libraries', 'absent, $libdir/here,/opt/here')).toEqual({
     reason: 'this PostgreSQL lacks absent, /opt/here',
     value: '$libdir/here',
@@ -22,7 +22,7 @@ it.each([
   ['huge_pages', 'try', true],
   ['shared_buffers', '1GB', '64GB'],
   ['wal_buffers', '16MB', '1.5GB'],
-])('for %s, accepts %j and rejects %j as unsupported on this machine', (name, fitting, other) => {
+])('for the PostgreSQL setting %s, the lab accepts %j and rejects %j as unsupported on the machine', (name, fitting, other) => {
   expect(misfitOf(MACHINE, name, fitting)).toBeUndefined();
   expect(misfitOf(MACHINE, name, other)).toEqual({ reason: expect.any(String) });
 });

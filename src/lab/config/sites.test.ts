@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { namesOf } from './options.ts';
 import { formatSites } from './sites.ts';
 
-it('assigns nodes and members to sites round-robin', () => {
+it('the lab assigns Patroni nodes and etcd members to sites round-robin', () => {
   const layout = 'dc1=pg1,pg3,etcd1,etcd3/dc2=pg2,etcd2';
   for (const sites of ['2', layout]) expect(formatSites(namesOf({ sites }).sites)).toBe(layout);
 });
@@ -15,6 +15,6 @@ it.each([
   ['a=pg1,etcd1/b=pg2,pg1', 'pg1 must be in exactly one site'],
   ['a=pg1,etcd1/b=pg3', '"pg3" is not one of'],
   ['a=pg1,etcd1/leader=pg2', 'the name leader is taken'],
-])('refuses the sites %j', (sites, message) => {
+])('the lab refuses the invalid site layout %j', (sites, message) => {
   expect(() => namesOf({ nodes: 2, members: 1, sites })).toThrow(message);
 });

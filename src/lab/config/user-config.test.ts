@@ -75,7 +75,7 @@ function merge(text: string, options: Omit<LabOptions, 'dir'> = {}) {
   return { read, settingsOf, report: describeChanges(config.changes) };
 }
 
-it('keeps the settings of a production file, and none of its addresses, paths or commands', () => {
+it('the lab keeps the settings of a production Patroni file, except its addresses, paths and commands', () => {
   const { read, settingsOf, report } = merge(PRODUCTION);
   const settings = settingsOf('pg2');
   expect(JSON.stringify(settings)).not.toContain('prod');
@@ -106,7 +106,7 @@ it('keeps the settings of a production file, and none of its addresses, paths or
   expect(report).not.toContain('prod');
 });
 
-it("applies Patroni's defaults, not the lab's, to missing or misspelt settings", () => {
+it("missing or misspelt settings in a user's file get Patroni's defaults, not the lab's", () => {
   const { settingsOf, report } = merge('bootstrap: {dcs: {tll: 20, failsafe_mode: treu}}');
   expect(settingsOf('pg1').bootstrap.dcs).toMatchObject({
     ...{ ttl: 30, loop_wait: 10, retry_timeout: 10, failsafe_mode: false },
@@ -117,13 +117,13 @@ it("applies Patroni's defaults, not the lab's, to missing or misspelt settings",
   expect(report).toMatch(/^Added .*checksums.*initdb$.*^Added .*: watchdog$/ms);
 });
 
-it('keeps commands if asked to, and still no addresses', () => {
+it("the lab keeps a Patroni file's shell commands if they are allowed, but drops its addresses", () => {
   const text = JSON.stringify(merge(PRODUCTION, { allowCommands: true }).settingsOf('pg1'));
   expect(text.match(/\/prod\/run-/g)).toHaveLength(9);
   expect(text.replaceAll('/prod/run-', '')).not.toContain('prod');
 });
 
-it('applies the file, then overrides, then node overrides, then flags', () => {
+it('settings apply in the order: configuration file, overrides, node overrides, flags', () => {
   const { settingsOf } = merge(PRODUCTION, {
     overrides: { bootstrap: { dcs: { ttl: 25, failsafe_mode: false } } },
     nodeOverrides: { pg2: { tags: { nofailover: true } } },
@@ -141,6 +141,6 @@ it.each([
   ['- a', 'expected a mapping'],
   ['ttl: 30\npostgresql: {}', 'dynamic settings go under bootstrap.dcs'],
   ['bootstrap: {dcs: 5}', 'bootstrap.dcs must be a mapping'],
-])('refuses %j', (text, message) => {
+])('the lab refuses the invalid user configuration %j', (text, message) => {
   expect(() => merge(text)).toThrow(message);
 });

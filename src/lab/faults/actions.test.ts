@@ -10,7 +10,7 @@ it.each([
   ['latency 3s sync for 2s', { action: 'latency', args: ['3s', 'sync'], forMs: 2000 }],
   ['restore-dcs same-token', { action: 'restore-dcs', args: ['same-token'] }],
   ['cut-member etcd3 leader', { action: 'cut-member', args: ['etcd3', 'leader'] }],
-])('parses the step %j', (line, step) => {
+])('the scenario step %j is parsed into an action and its arguments', (line, step) => {
   expect(parseStep(line, names)).toEqual(step);
 });
 
@@ -31,7 +31,7 @@ it.each([
   ['load 100 1MB', 'exceeds 64MB a second'],
   ['site-latency 1s', 'site-latency needs --sites'],
   ['set ttl', 'expected key=value'],
-])('refuses %j', (line, message) => {
+])('the invalid scenario step %j is refused', (line, message) => {
   expect(() => parseStep(line, names)).toThrow(message);
 });
 
@@ -42,7 +42,7 @@ it.each([
   ['crash-postgres', 'crash-postgres'],
   ['node-crash', 'crash'],
   ['freeze-postgres', 'freeze-postgres'],
-])('resolves the name %s to the action %s', (name, action) => {
+])('the lab resolves the name %s to the action %s', (name, action) => {
   expect(parseStep(`${name} pg1`, { nodes: ['pg1'], members: [] })).toEqual({
     action,
     args: ['pg1'],

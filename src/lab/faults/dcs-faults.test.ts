@@ -14,7 +14,7 @@ import { Timeline } from '../observe/timeline.ts';
 import { onLinks } from './dcs-faults.ts';
 import { Faults } from './faults.ts';
 
-it('rejects and reverts a fault that has no effect', async () => {
+it('the lab reports an error and reverts an etcd fault if the fault has no effect', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'etcd-lab-faults-'));
   const plan = { folder, nodes: 1, members: 1, isTls: false, firstPort: 12_300 };
   writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, folder);

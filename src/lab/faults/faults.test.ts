@@ -4,7 +4,7 @@ import type { Lab } from '../cluster/lab.ts';
 import { Timeline } from '../observe/timeline.ts';
 import { Faults } from './faults.ts';
 
-it('a fault that is slow to inject still lasts for its time', async () => {
+it('a fault lasts for its full duration even if injecting it is slow', async () => {
   const timeline = new Timeline(new Map());
   const faults = new Faults({ timeline, end: new AbortController() } as Lab);
   const injected = { text: 'slow', targets: [], undo: () => undefined };

@@ -10,14 +10,14 @@ import { ignoredByPatroni, ignoredByPostgres, readIgnored } from './settings.ts'
 it.each([
   ['3.0.2', ['tags.failover_priority', 'bootstrap.dcs.synchronous_mode', 'bootstrap.dcs.ttl']],
   ['4.1.5', ['bootstrap.dcs.ttl']],
-])('lists what Patroni %s ignores or adjusts', (version, paths) => {
+])('the lab lists the settings that Patroni %s ignores or adjusts', (version, paths) => {
   const dcs = { ttl: 5, loop_wait: 10, synchronous_mode: 'quorum' };
   const file = { bootstrap: { dcs }, tags: { failover_priority: 0, nostream: false } };
   const effective = { ...SETTINGS, synchronous_mode: synchronousModeOf('quorum', version) };
   expect([...ignoredByPatroni(file, effective, version, 3)].map(([path]) => path)).toEqual(paths);
 });
 
-it('lists the parameters that PostgreSQL does not use, whatever their spelling', () => {
+it('the lab lists the parameters that PostgreSQL does not use, whatever their spelling', () => {
   const parameters = {
     wal_level: 'hot_standby',
     fsync: true,
@@ -37,7 +37,7 @@ it('lists the parameters that PostgreSQL does not use, whatever their spelling',
   ]);
 });
 
-it('reads the settings of a standby that is being restarted', async () => {
+it('the lab reads the settings of a standby that is being restarted', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'settings-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const restapi = { connect_address: 'a' };

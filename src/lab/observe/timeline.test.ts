@@ -11,11 +11,11 @@ it.each([
   ['2025-01-01 10:00:00,123 INFO: Lock owner: pg1; I am pg2', undefined],
   ['2025-01-01 10:00:00,123 ERROR: ', undefined],
   ['2025-01-01 10:00:00.123 UTC [7] ERROR:  syntax error', undefined],
-])('finds the decision in %j', (line, decision) => {
+])("decisionIn extracts Patroni's promotion or demotion message, if any, from the log line %j", (line, decision) => {
   expect(decisionIn(line)).toBe(decision);
 });
 
-it('follows a rotated log, and says when it cannot read one', async () => {
+it('the timeline keeps reading a log after its rotation, and reports a log that it cannot read', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'etcd-lab-log-'));
   const file = join(dir, 'patroni.log');
   writeFileSync(file, 'INFO: before the record began\n');

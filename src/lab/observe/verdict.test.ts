@@ -33,7 +33,7 @@ function judge(record: LabRecord, toMs: number, final: Partial<Final> | Unknown 
 
 const UNKNOWN = { unknown: expect.any(String) };
 
-it('passes a steady primary', () => {
+it('the verdict reports no downtime, split brain or lost rows if one primary acknowledges every write', () => {
   expect(judge(recordOf(steady('pg1', 0, 10_000)), 10_000)).toMatchObject({
     writes: { acknowledged: 50, failed: 0, unknown: 0 },
     unavailableMs: 0,
@@ -53,7 +53,7 @@ describe('availability', () => {
     expect(text).toMatch(/^Some node always took writes/);
   });
 
-  it('does not count a write of 8 s as available', () => {
+  it('does not count the time spent in an 8 s write as uptime', () => {
     const record = recordOf(
       steady('pg1', 0, 1000),
       write('pg1', 1000, 9000),
@@ -93,7 +93,7 @@ describe('availability', () => {
     expect(judge(recordOf(), 100)).toMatchObject({ unavailableMs: UNKNOWN, isWritable: UNKNOWN });
   });
 
-  it('treats a write that finished after the window as in flight', () => {
+  it('treats a write that finished after the measured time window as in flight', () => {
     const record = recordOf(steady('pg1', 0, 1000), write('pg1', 1000, 9000));
     expect(judge(record, 5000)).toMatchObject({ isWritable: false, writes: { unknown: 1 } });
   });
@@ -164,7 +164,7 @@ describe('lost rows', () => {
   });
 });
 
-describe('a probe that cannot log in', () => {
+describe('a write probe that cannot log in to PostgreSQL', () => {
   const blind = { reason: 'password authentication failed', fromMs: 1000, toMs: null };
 
   it('makes availability unknown instead of reporting an outage', () => {
@@ -191,7 +191,7 @@ describe('a probe that cannot log in', () => {
   });
 });
 
-it('reports unknown for a window whose writes were trimmed from the record', () => {
+it('the verdict is unknown for a time window whose writes were trimmed from the recorded history', () => {
   const record = recordOf(steady('pg1', 0, 200_000 * 200));
   trim(record);
   expect(record.writes).toHaveLength(100_000);

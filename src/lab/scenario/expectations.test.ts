@@ -29,14 +29,14 @@ it.each([
   ['new-leader', FAILOVER, 'pg2', 'passed', 'pg1 at the start and pg2 at the end'],
   ['new-leader', SPLIT, 'pg1', 'failed', 'pg1 at the start and pg1 at the end'],
   ['replicas-rejoin', FAILOVER, 'pg2', 'passed', 'replicate from pg2'],
-])('evaluates the expectation %s (case %#)', (text, phases, primary, status, observed) => {
+])('the expectation "%s" passes or fails according to the recorded run, and says what it observed (case %#)', (text, phases, primary, status, observed) => {
   const record = recordOf(phases);
   const result = resultOf(record, finalOf(record, primary), [text]);
   expect(result).toMatchObject({ status, checks: [{ status }] });
   expect(result.checks[0]?.observed).toContain(observed);
 });
 
-it('replicas-rejoin names the replicas that did not rejoin', () => {
+it('the replicas-rejoin expectation names the replicas that did not rejoin', () => {
   const record = recordOf(FAILOVER);
   const final = { ...finalOf(record, 'pg2'), notRejoined: ['pg1'] };
   expect(resultOf(record, final, ['replicas-rejoin']).checks).toMatchObject([
@@ -44,18 +44,18 @@ it('replicas-rejoin names the replicas that did not rejoin', () => {
   ]);
 });
 
-it('same-leader fails on a second primary even if it acknowledged no write', () => {
+it('the same-leader expectation fails on a second primary, even one that acknowledged no write', () => {
   const record = recordOf([...STEADY, ['pg2', 'primary', 5, 5]]);
   expect(resultOf(record, finalOf(record, 'pg1'), ['same-leader']).status).toBe('failed');
 });
 
-it.each(ALL)('reports %s as unknown if nothing was recorded', (text) => {
+it.each(ALL)('the expectation "%s" has the status unknown if the run recorded nothing', (text) => {
   const record = recordOf([]);
   const result = resultOf(record, { unknown: 'no primary' }, [text]);
   expect(result).toMatchObject({ status: 'error', checks: [{ status: 'unknown' }] });
 });
 
-it('one-primary and same-leader are unknown if a node could not be probed', () => {
+it('the one-primary and same-leader expectations are unknown if a node could not be probed', () => {
   const record = recordOf(STEADY);
   record.blind.push({ node: 'pg2', reason: 'too many clients', fromMs: 5000, toMs: 9000 });
   const unknown = { status: 'unknown', observed: 'pg2: too many clients' };
@@ -88,7 +88,7 @@ it.each<[string, readonly Phase[], number, boolean]>([
   ['healthy', FAILOVER, 5, true],
   ['healthy', FAILOVER.slice(0, 4), 5, false],
   ['healthy', STEADY, 40, false],
-])('decides whether "until %s" is reached (case %#)', (name, phases, actionSeconds, isReached) => {
+])('the step "until %s" completes only if the node roles show that state after the last action (case %#)', (name, phases, actionSeconds, isReached) => {
   const action = { fromMs: actionSeconds * 1000, toMs: actionSeconds * 1000 };
   expect(CONDITIONS[name]?.(recordOf(phases), action)).toBe(isReached);
 });
@@ -101,7 +101,7 @@ it("`until new-leader` is reached even if the new leader's first commit hangs", 
   expect([20_100, 23_000].map(isReachedAt)).toEqual([false, true]);
 });
 
-it('evaluates an expectation for the client named after "for"', () => {
+it('an expectation with "for <client>" is evaluated against that client\'s writes', () => {
   const record = recordOf(STEADY);
   record.clients.reconnecting = recordOf(FAILOVER).writes;
   const statusFor = (client: string) =>

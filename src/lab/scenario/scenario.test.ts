@@ -19,7 +19,7 @@ expect:
 
 const parse = (text: string, flags?: Options) => parseScenario({ name: 'dir/s.yml', text }, flags);
 
-it('reads options, steps and expectations with their lines', () => {
+it('the scenario parser reads options, steps and expectations with their line numbers', () => {
   expect(parse(GOOD)).toMatchObject({
     description: 'An example',
     options: { nodes: 2, config: resolve('dir/prod/patroni.yml') },
@@ -70,7 +70,7 @@ it.each([
   ['nodes: 2', 'allow-commands: true', /line 3: unknown key/],
   ['nodes: 2', 'patroni: ./program', /line 3: unknown key/],
   ['  - until', '\t- until', /line 7: a tab/],
-])('refuses %s as %j', (from, to, error) => {
+])('the scenario parser reports an error if "%s" in a valid file is replaced with %j', (from, to, error) => {
   expect(() => parse(GOOD.replace(from, to))).toThrow(error);
 });
 
@@ -79,7 +79,7 @@ it.each([
   ['slots.cdc.type=physical', {}],
   ['postgresql.parameters.auto_explain.log_analyze=on', {}],
   ['postgresql.callbacks.on_stop=x', { allowCommands: true }],
-])('parses the step "set %s" with the flags %j', (setting, flags) => {
+])('the scenario parser accepts the step "set %s" with the flags %j', (setting, flags) => {
   const { steps } = parse(GOOD.replace('wait: 1m', `set ${setting}`), flags);
   expect(steps.at(-1)).toMatchObject({ action: { args: [setting] } });
 });
@@ -93,7 +93,7 @@ it('flags override scenario options, and --config replaces the whole configurati
 });
 
 it.each(readdirSync('docs/patroni/scenarios'))(
-  '%s states its outcome and is documented',
+  "the example scenario %s says whether it passes or fails, and is listed in the lab's documentation",
   (name) => {
     const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
     expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);

@@ -35,13 +35,13 @@ function filledStore() {
   return { rows, store, apply };
 }
 
-it('deletes rows immediately unless a backlog is allowed', async () => {
+it('a v2 delete removes its backend records immediately by default', async () => {
   const { rows, apply } = filledStore();
   apply(DELETE);
   expect(await nodeRows(rows)).toEqual([]);
 });
 
-it('drains the backlog of a delete once the writes behind it exceed the byte limit', async () => {
+it('a deferred v2 delete completes at once when the writes queued behind it exceed the byte limit', async () => {
   const { rows, store, apply } = filledStore();
   store.backlog.allow();
   apply(DELETE);
@@ -53,7 +53,7 @@ it('drains the backlog of a delete once the writes behind it exceed the byte lim
   expect(await nodeRows(rows)).toEqual(['/1/a']);
 });
 
-it('completes later writes during a large delete, and flushes no partial state', async () => {
+it('the v2 store completes later writes during a large delete, and flushes no partial state', async () => {
   const member = await LoneReplica.start({ v2: v2Backend });
   onTestFinished(() => member.close());
   const { replica, clock, engine } = member;

@@ -60,7 +60,7 @@ beforeEach(async () => {
   apply('PUT /1/e', { dir: true });
 });
 
-describe('a write', () => {
+describe('the v2 write', () => {
   const MESSAGES: Record<number, [number, string]> = {
     100: [404, 'Key not found'],
     101: [412, 'Compare failed'],
@@ -93,7 +93,7 @@ describe('a write', () => {
     ['DELETE /1', { prevIndex: 1n }, 102, '/1'],
     ['PUT /1/../0/version', {}, 107, '/'],
     ['PUT /10', {}, 107, '/'],
-  ])('%s with %o fails with %i and changes nothing', (line, fields, errorCode, cause) => {
+  ])('%s with the fields %o fails with error code %i and changes nothing', (line, fields, errorCode, cause) => {
     const before = stateOf(store);
     const [status, message] = MESSAGES[errorCode] ?? [];
     expect(apply(line, fields)).toMatchObject({ errorCode, cause, index: 4, status, message });
@@ -129,7 +129,7 @@ describe('a write', () => {
     ['DELETE /1/e', { dir: true }, 'delete', { dir: true, createdIndex: 4 }, 4],
     ['DELETE /1/d', { recursive: true }, 'delete', { dir: true, createdIndex: 3 }, 3],
   ])(
-    '%s with %o is a %s that survives a restart',
+    '%s with the fields %o reports the action "%s", and its result survives a restart',
     async (line, fields, action, node, previous = undefined) => {
       const key = line.split(' ')[1];
       expect(apply(line, fields)).toEqual({
@@ -141,7 +141,7 @@ describe('a write', () => {
     },
   );
 
-  it("preserves a directory's modified index on update, and is counted in the stats", () => {
+  it('that updates a directory preserves its modified index, and is counted in the stats', () => {
     apply('PUT /1/d', { prevExist: true });
     apply('DELETE /1/n');
     expect(apply('QGET /1/f')).toBeNull();
@@ -150,7 +150,7 @@ describe('a write', () => {
   });
 });
 
-it('expires keys by time and then by path, unless they were refreshed, replaced or deleted', () => {
+it('v2 keys expire in order of time and then path, unless they were refreshed, replaced or deleted', () => {
   for (const name of ['b', 'c', 'a', 'refreshed', 'kept', 'd/y'])
     apply(`PUT /1/${name}`, { expiration: inSeconds(2) });
   apply('PUT /1/d', { prevExist: true, expiration: inSeconds(1) });
@@ -164,7 +164,7 @@ it('expires keys by time and then by path, unless they were refreshed, replaced 
   expect([store.stats.expireCount, store.tree.nextToExpire?.path]).toEqual([4, '/1/refreshed']);
 });
 
-describe('a wait', () => {
+describe('a v2 watch', () => {
   it.each<[string, boolean, string, Fields, string]>([
     ['/1/f', false, 'PUT /1/f', {}, 'live and past'],
     ['/1/f', true, 'PUT /1/ff', {}, 'no'],
@@ -182,7 +182,7 @@ describe('a wait', () => {
     ['/1/f/x', false, 'DELETE /1/f', {}, 'no'],
     ['/2', true, 'PUT /2/users/root', {}, 'no'],
   ])(
-    'on %s (recursive: %s) sees %s with %o as a %s event',
+    'on %s (recursive: %s), given the request %s with the fields %o, receives %s events',
     (path, recursive, line, fields, seen) => {
       apply('PUT /1/d', { prevExist: true, expiration: inSeconds(1) });
       const wait = { path, recursive, since: 6, wake: vi.fn() };
@@ -198,7 +198,7 @@ describe('a wait', () => {
     },
   );
 
-  it('is woken once, by the first event from its index or by a replacement of the store', async () => {
+  it('fires once, on the first event at or after its index, or when the store is replaced', async () => {
     const waits = [5, 6, 99].map((since) => ({
       path: '/1/f',
       recursive: false,
@@ -219,7 +219,7 @@ describe('a wait', () => {
   });
 });
 
-describe('the history', () => {
+describe('the v2 event history', () => {
   it('covers the last 1000 indexes, in order after a restart', async () => {
     store.clusterChanged('remove-node');
     for (let i = 0; i < 992; i++) store.clusterChanged('add-node');
@@ -230,7 +230,7 @@ describe('the history', () => {
     expect(stateOf(await open(rows))).toEqual(stateOf(store));
   });
 
-  it('has a limited size, which includes the events from before a restart', async () => {
+  it('is limited in size, counting the events from before a restart', async () => {
     const value = 'x'.repeat(v2Limits.historyBytesMax / 2);
     apply('PUT /1/a', { value });
     store = await open(rows);
@@ -240,7 +240,7 @@ describe('the history', () => {
   });
 });
 
-describe('a snapshot', () => {
+describe('a v2 store snapshot', () => {
   const save = async (clusterVersion: string, from = rows) =>
     Buffer.from(
       await v2Backend.save(
@@ -314,7 +314,7 @@ describe('a snapshot', () => {
   });
 });
 
-it('an incomplete store skips writes until an ALIGN entry covers all that it missed', async () => {
+it('a v2 store that has missed writes ignores new ones until an ALIGN log entry covers the missed indexes', async () => {
   apply('ALIGN', { since: 20 });
   expect([store.index, store.hasData]).toEqual([4, true]);
   rows = new MemoryRows();
@@ -330,7 +330,7 @@ it('an incomplete store skips writes until an ALIGN entry covers all that it mis
   expect(store.hasData).toBe(true);
 });
 
-it('lets other work run while it deletes many keys', () => {
+it('the v2 store yields to other work while it deletes many keys', () => {
   for (let i = 0; i < 400; i++) apply(`PUT /1/d/${i}`);
   const steps = store.apply(
     { ...EMPTY_V2_REQUEST, method: 'DELETE', path: '/1/d', recursive: true },
@@ -343,11 +343,11 @@ it('lets other work run while it deletes many keys', () => {
   expect(rows.size).toBe(size - 50);
 });
 
-it.each(['plain', '"', '\\', '\n', 'é€'])('counts the value %j by its size in JSON', (value) => {
+it.each(['plain', '"', '\\', '\n', 'é€'])('the size of a v2 key counts its value %j at the JSON-encoded length', (value) => {
   expect(sizeOf({ path: '/1/a', value })).toBe(140 + Buffer.byteLength(JSON.stringify(value)));
 });
 
-it('cleans paths as Go does', () => {
+it('the v2 store normalizes key paths as Go does', () => {
   const paths = ['', 'a', '/a/', '/a//b', '/a/./b', '/a/../..', '/a/.b'];
   expect(paths.map(cleanPath)).toEqual(['/', '/a', '/a', '/a/b', '/a/b', '/', '/a/.b']);
 });
@@ -356,6 +356,6 @@ it.each([
   [10n ** 10n, '1970-01-01T00:00:10Z'],
   [10n, '1970-01-01T00:00:00.00000001Z'],
   [-1n, '1969-12-31T23:59:59.999999999Z'],
-])('writes and reads %i ns as %s', (ns, text) => {
+])('a v2 timestamp of %i ns is formatted as %s and parsed back', (ns, text) => {
   expect([formatTime(ns), parseTime(text)]).toEqual([text, ns]);
 });

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { childrenOf, newDirectory, Tree } from './tree.ts';
 
-it('hides writes and deletes from a view that was opened before them', async () => {
+it('a read view of the v2 tree does not see writes and deletes made after it was opened', async () => {
   const tree = new Tree();
   const paths = (children: typeof childrenOf, node = tree.root): string[] =>
     children(node).flatMap((child) => [child.path, ...paths(children, child)]);

@@ -100,14 +100,14 @@ async function rawServer(bytes: Buffer, options: Partial<ChannelOptions> = {}) {
   return channel;
 }
 
-describe('calls', () => {
-  it.each([0, 1, 16_379, 16_380, 3 * WINDOW_BYTES])('carry %i bytes each way', async (bytes) => {
+describe('gRPC calls', () => {
+  it.each([0, 1, 16_379, 16_380, 3 * WINDOW_BYTES])('send and receive a message of %i bytes', async (bytes) => {
     const channel = await connected(echo, { settings: { initialWindowSize: 20_000 } });
     const request = Buffer.alloc(bytes, 'abcdefg');
     expect(request.equals(await call(channel, request))).toBe(true);
   });
 
-  it('work with padding, without a header table, and with headers of several frames', async () => {
+  it('succeed with HTTP/2 padding, a header table of size 0, and headers that span several frames', async () => {
     const token = 't'.repeat(40_000);
     const channel = await connected(
       (stream, headers) => {
@@ -222,7 +222,7 @@ describe('a call fails, and the next one works, after', () => {
 });
 
 describe('the connection', () => {
-  it('after GOAWAY, counts only the later streams as unsent', async () => {
+  it('marks calls as unsent after GOAWAY only if their stream is above its last stream ID', async () => {
     const channel = await rawServer(frame(7, 0, 0, [0, 0, 0, 1, 0, 0, 0, 0]));
     const [first, second] = [call(channel), call(channel)];
     await expect(second).rejects.toMatchObject({
@@ -235,7 +235,7 @@ describe('the connection', () => {
     await expect(first).rejects.toMatchObject(lost('prior goaway: code: NO_ERROR'));
   });
 
-  it.each(RESPONSES)('reports $name', async ({ frames, ending, ours }) => {
+  it.each(RESPONSES)('gives a call the expected gRPC status for the server response: $name', async ({ frames, ending, ours }) => {
     const server = await scriptedServer(frames, ending);
     const channel = channelTo(server.endpoint);
     await channel.connect();
@@ -278,7 +278,7 @@ describe('the connection', () => {
     await expect(call(channel)).rejects.toMatchObject(lost('keepalive ping failed'));
   });
 
-  it('goes on pinging while the server acknowledges', async () => {
+  it('keeps sending pings while the server acknowledges them', async () => {
     const keepAlive = { intervalMs: 5, timeoutMs: 60_000 };
     let pings = 0;
     const serve: Serve = (stream, headers) =>
@@ -297,7 +297,7 @@ describe('dialing', () => {
     });
   }
 
-  it('tries each address of a name', async () => {
+  it('tries each address that a host name resolves to', async () => {
     resolveTo(async () => [{ address: '127.0.0.2' }, { address: '127.0.0.1' }]);
     const port = await h2Server(echo);
     const channel = channelTo(`etcd.test:${port}`);
@@ -305,12 +305,12 @@ describe('dialing', () => {
     expect(channel.peer?.address).toBe(`127.0.0.1:${port}`);
   });
 
-  it('reports an unknown name', async () => {
+  it('fails with an error for an unknown host name', async () => {
     resolveTo(() => Promise.reject(Object.assign(new Error(), { syscall: 'getaddrinfo' })));
     await expect(channelTo('etcd.test:1').connect()).rejects.toThrow('etcd.test: no such host');
   });
 
-  it('reports a closed port and an impossible one', async () => {
+  it('fails with an error for a closed or invalid port', async () => {
     const closed = channelTo(`127.0.0.1:${await freePort()}`);
     await expect(closed.connect()).rejects.toThrow('connect: connection refused');
     await expect(channelTo('127.0.0.1:99999').connect()).rejects.toMatchObject({ isUnsent: true });
@@ -322,7 +322,7 @@ describe('dialing', () => {
     await expect(channel.connect()).rejects.toThrow(/server preface.*HTTP\/1/);
   });
 
-  it('fails if the channel is closed meanwhile', async () => {
+  it('fails if the channel is closed before it connects', async () => {
     const server = createTcpServer(() => channel.close());
     const channel = channelTo(`127.0.0.1:${await listen(server)}`);
     await expect(channel.connect()).rejects.toMatchObject({ isUnsent: true });

@@ -18,7 +18,7 @@ function start(intervalMs = 10_000, timeoutMs = 6000) {
   return { clock, events, calls, pinger };
 }
 
-it('times pings from the last byte received, and takes any byte as a ping response', async () => {
+it('the pinger restarts its interval on any received data, and accepts any data as a ping response', async () => {
   const { clock, events, pinger } = start();
   for (const ms of [9000, 9000, 15_000]) {
     await clock.advance(ms);
@@ -28,7 +28,7 @@ it('times pings from the last byte received, and takes any byte as a ping respon
   expect(events).toEqual(['ping 28000', 'ping 43000', 'timeout 49000']);
 });
 
-it('does not ping while no call is open, and pings as soon as one opens', async () => {
+it('the pinger does not ping while no call is open, and pings as soon as one opens', async () => {
   const { clock, events, calls, pinger } = start(10_000, 0);
   calls.open = false;
   await clock.advance(55_000);
@@ -38,7 +38,7 @@ it('does not ping while no call is open, and pings as soon as one opens', async 
   expect(events).toEqual(['ping 55000', 'timeout 75000']);
 });
 
-it('does not time out if data arrived while the process was blocked', async () => {
+it('the pinger does not time out if data arrived while the process was blocked', async () => {
   const { clock, events, pinger } = start();
   await clock.advance(10_000);
   clock.stall(60_000);
@@ -47,7 +47,7 @@ it('does not time out if data arrived while the process was blocked', async () =
   expect(events).toEqual(['ping 10000']);
 });
 
-it('has no timer when it is off or stopped', () => {
+it('the pinger leaves no timer running when it is disabled or stopped', () => {
   expect(start(Number.POSITIVE_INFINITY).clock.timerCount).toBe(0);
   const { clock, pinger } = start();
   pinger.stop();

@@ -8,7 +8,7 @@ const built: typeof import('../../../index.ts') = createRequire(import.meta.url)
   '../../../../dist/index.js',
 );
 
-it('executes only the declared operations, and none on a closed member', async () => {
+it('a remote caller can run only the declared operations, and none on a closed member', async () => {
   const dispatcher = new Dispatcher();
   const { target } = (await dispatcher.call(KIT.target, 'startEtcd', [])) as Reference;
   for (const name of ['closeClient', 'constructor']) {
@@ -18,7 +18,7 @@ it('executes only the declared operations, and none on a closed member', async (
   await expect(dispatcher.call(target, 'dump', [])).rejects.toThrow('this etcd is closed');
 });
 
-it('exposes only the documented properties on objects from startEtcdInThread', async () => {
+it('objects from startEtcdInThread expose only their documented properties', async () => {
   await using etcd = await built.startEtcdInThread();
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
@@ -31,7 +31,7 @@ it('exposes only the documented properties on objects from startEtcdInThread', a
   ]);
 });
 
-it('does not send surplus arguments, such as the context of a hook, to a thread', async () => {
+it("a call to a member in a thread omits extra arguments, such as a test hook's context", async () => {
   await using etcd = await built.startEtcdInThread({ seed: { a: '1' } });
   expect(await Reflect.apply(etcd.dump, undefined, [() => undefined])).toEqual({ a: '1' });
 });

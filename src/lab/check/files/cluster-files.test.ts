@@ -17,7 +17,7 @@ function read(files: Readonly<Record<string, string>>) {
   return readCluster([...tops]);
 }
 
-it('merges a directory as Patroni does, and prefers the output of show-config', () => {
+it('the check merges a configuration directory as Patroni does, and gives show-config output precedence', () => {
   const cluster = read({
     'conf/2.yaml': 'tags: {nosync: null, clonefrom: true}',
     'conf/1.yml': 'tags: {nosync: true}\nbootstrap: {dcs: {ttl: 99, pause: true}}',
@@ -29,7 +29,7 @@ it('merges a directory as Patroni does, and prefers the output of show-config', 
   });
 });
 
-it('reads show-config output as dynamic configuration despite a misplaced watchdog key', () => {
+it('the check reads show-config output as dynamic configuration despite a misplaced watchdog key', () => {
   const { dynamic } = read({ a: 'etcd3: {}\npostgresql: {}', live: 'ttl: 30\nwatchdog: {}' });
   expect(dynamic).toEqual({ ttl: 30, watchdog: {} });
 });
@@ -41,11 +41,11 @@ it.each([
   [{ a: 'name: a\nloop_wait: 2\nttl: 20' }, 'dynamic settings go under bootstrap.dcs'],
   [{ a: 'services: {}' }, 'expected a patroni.yml'],
   [{ a: 'tags: {nofailover: true}', b: 'tags: {failover_priority: 0}' }, 'forbid a promotion'],
-])('refuses %j', (files, error) => {
+])('the check refuses the invalid configuration files %j', (files, error) => {
   expect(() => read(files)).toThrow(error);
 });
 
-it('maps real node names to lab names, and puts a promotable node first', () => {
+it('the check maps real node names to lab names, and puts a promotable node first', () => {
   const cluster = clusterOf(
     { name: 'db-c.dc2', tags: { nofailover: true, replicatefrom: 'db-b' } },
     { name: 'db-a', watchdog: { mode: 'required' } },
@@ -88,7 +88,7 @@ it.each([
     { a: 'ttl: 30\n' },
     ['ttl: 30\nfailsafe_mode: true\n', 'watchdog:\n  mode: required\n'],
   ],
-])('%s in a changed file', (_, files, texts) => {
+])('applying a recommended change to Patroni configuration files %s', (_, files, texts) => {
   const { sources } = read(files).changed(CHANGE);
   expect(sources.map(({ text }) => text)).toEqual(texts);
 });

@@ -16,7 +16,7 @@ it.each([
   ['postgresql.use_slots', `${PG}.use_slots`],
   ['postgresql.parameters.wal_keep_size', `${PG}.parameters.wal_keep_size`],
   ['bootstrap.dcs.synchronous_commit', `${PG}.parameters.synchronous_commit`],
-])('warns that the setting %s belongs at %s', (id, place) => {
+])('the check warns that the misplaced Patroni setting %s belongs at %s', (id, place) => {
   const warningsOf = (both = {}) => misplacedIn(clusterOf(...filesWith({ both }))).warnings;
   expect(warningsOf({ [id]: 'on' })).toEqual([
     { id, text: expect.stringContaining(` is ${place}.`) },
@@ -24,7 +24,7 @@ it.each([
   expect(warningsOf({ [place]: 'on' })).toEqual([]);
 });
 
-it('only lists a key that Patroni never reads', () => {
+it('a configuration key that Patroni never reads is listed as unread, without a warning', () => {
   const both = { 'bootstrap.dcs.pg_version': 15, 'bootstrap.dcs.name': 'a', 'ctl.password:x': 1 };
   const cluster = clusterOf(...filesWith({ both }));
   expect(readingsOf(cluster)).toEqual([]);

@@ -20,12 +20,12 @@ const rulesOf = (files: Settings[], wanted: string, allowCommands = false): stri
     status === wanted ? rule : [],
   );
 
-it('reports no problem for valid files, or for a file without addresses', () => {
+it('the configuration check reports no problem for valid files, or for a file without addresses', () => {
   expect(readingsOf(clusterOf(...filesWith({ both: WITH_SLOT })))).toEqual([]);
   expect(readingsOf(clusterOf({ bootstrap: { dcs: { ttl: 30 } } }))).toEqual([]);
 });
 
-it.each(DEFECT_CASES)('reports a violation of $rule without revealing a password', (defect) => {
+it.each(DEFECT_CASES)('the configuration check reports a violation of $rule without revealing a password', (defect) => {
   const files = filesWith(defect).slice(defect.rule === 'standby-cluster' ? 1 : 0);
   expect(rulesOf(files, 'failed')).toContain(defect.rule);
   expect(JSON.stringify(readingsOf(clusterOf(...files)))).not.toMatch(/secret-|api:/);
@@ -65,14 +65,14 @@ it.each<[string, Settings]>([
   ['restapi-allowlist', { 'restapi.allowlist': ['db.example.org'] }],
   ['no-address', { 'restapi.connect_address': null }],
   ['slot-database', { ...WITH_SLOT, 'bootstrap.dcs.slots.feed.plugin': 'wal2json' }],
-])('reports the rule %s as conditional for %j', (rule, both) => {
+])('the configuration check reports its rule "%s" as conditional for the Patroni settings %j', (rule, both) => {
   const files = filesWith({ both });
   expect(rulesOf(files, 'conditional')).toContain(rule);
   expect(rulesOf(files, 'failed')).toEqual([]);
   expect(rulesOf(files, 'conditional', true)).not.toContain('command');
 });
 
-it('makes a failover conditional on a restore_command, which can stop the standbys', () => {
+it('a failover result carries the caveat that a configured restore_command can stop the standbys', () => {
   const readings = readingsOf(
     clusterOf({ postgresql: { parameters: { restore_command: 'scp' } } }),
   );
@@ -82,7 +82,7 @@ it('makes a failover conditional on a restore_command, which can stop the standb
   ]);
 });
 
-it("checks a single file's address only against pg_hba rules that all nodes share", () => {
+it("given one node's file, the check tests its address only against pg_hba rules that all nodes share", () => {
   const rules = ['host all all all md5', `host replication all ${B}/32 md5`];
   const fileWith = (path: string) => [
     withValues(soundFile('a', A), { [`${PG}.pg_hba`]: null, [path]: rules }),
@@ -108,14 +108,14 @@ it.each([
   ['maybe', ['include_dir more']],
   ['maybe', ['host replication +old all reject', 'host replication all all md5']],
 ] as const)(
-  'returns %s for whether pg_hba %j allows replication',
+  'admits() answers "%s" for a replication connection under the pg_hba rules %j',
   (answer, rules, tls?: 'yes' | 'no') => {
     const caller = { database: null, user: 'rep', host: B, tls: tls ?? 'maybe' } as const;
     expect(admits(rules, caller).answer).toBe(answer);
   },
 );
 
-it('labels a conditional pass CONDITIONAL, and fails it only with failsConditional', () => {
+it('a pass that rests on an untested assumption is labelled CONDITIONAL, and fails only with failsConditional', () => {
   const readings = readingsOf(clusterOf({ postgresql: { pre_promote: '/fence' } }));
   const trialWith = (name: string, failsConditional = false) =>
     trialOf(name, FAILOVER, { demands: { ...DEMANDS, readings, failsConditional } });
@@ -129,7 +129,7 @@ it('labels a conditional pass CONDITIONAL, and fails it only with failsCondition
   expect(junitOf(trialWith('node-crash', true))).toMatch(/<failure message="Only if pre_promote/);
 });
 
-it('fails a trial that passed in the lab if the files turn synchronous_commit off', () => {
+it('a failure test that passed in the lab is reported as failed if the files turn synchronous_commit off', () => {
   const readings = readingsOf(
     clusterOf({ postgresql: { parameters: { synchronous_commit: false } } }),
   );
@@ -142,7 +142,7 @@ it('fails a trial that passed in the lab if the files turn synchronous_commit of
 it.each([
   ['/tmp, .', ['socket']],
   ['/tmp, .., @name', []],
-])('reports a condition only if a socket is in the data directory (%s)', (directories, ids) => {
+])('the check flags unix_socket_directories only if it includes the data directory (value: %s)', (directories, ids) => {
   const both = { 'postgresql.parameters.unix_socket_directories': directories };
   expect(readingsOf(clusterOf(...filesWith({ both }))).map(({ id }) => id)).toEqual(ids);
 });

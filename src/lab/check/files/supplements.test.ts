@@ -18,7 +18,7 @@ function fileWith(text: string): string {
 const given = (texts: Record<string, string[]>) =>
   readSupplements((flag) => (texts[flag] ?? []).map(fileWith));
 
-it('creates one node for each environment file', () => {
+it('the check creates one node for each environment file', () => {
   const common =
     "# a comment\r\nPATRONI_ETCD3_HOSTS='x:1','y:2'\r\nPATRONI_SCOPE=\r\nOTHER=a=b\r\n";
   const env = ['a', 'b'].map((name) => `\uFEFFexport PATRONI_NAME="${name}"\r\n${common}`);
@@ -37,7 +37,7 @@ it.each([
   ['replicator', []],
   ['other', ['failed', 'failed']],
 ])(
-  'uses inherited environment variables only to fill placeholders (value: %s)',
+  'the check uses inherited environment variables only to fill placeholders (value: %s)',
   (name, statuses) => {
     const both = { 'postgresql.authentication.replication.username': `\${USER_NAME}` };
     const inherited = { PATRONI_REPLICATION_USERNAME: name, PATRONI_NAME: 'same' };
@@ -49,7 +49,7 @@ it.each([
   },
 );
 
-it('uses a pg_hba.conf unless Patroni overwrites it', () => {
+it('the check uses a supplied pg_hba.conf unless Patroni would overwrite it', () => {
   const rulesWith = (both = {}, hba = ['host all all all md5']) =>
     readingsOf(
       new ClusterFiles(clusterOf(...filesWith({ both })).sources, given({ 'pg-hba': hba })),
@@ -60,7 +60,7 @@ it('uses a pg_hba.conf unless Patroni overwrites it', () => {
 });
 
 it.each([...'*&!|>@`%[{"\'', '"\\', '!!', '!a!', 'a: '])(
-  'quotes no password that begins with %s',
+  'YAML errors and warnings do not reveal a password that begins with %s',
   (start) => {
     const warn = vi.spyOn(process, 'emitWarning');
     onTestFinished(() => warn.mockRestore());

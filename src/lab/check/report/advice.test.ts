@@ -25,7 +25,7 @@ const subjectOf = (file: Settings, options: Options) => ({
 const plan = (trials: Trial[], file: Settings = {}, options: Options = {}, isPartial = true) =>
   must(planAdvice(trials, subjectOf(file, options), isPartial), 'there is advice');
 
-it('recommends a change only after its rerun passes and its side effects are measured', () => {
+it('the check recommends a change only after a rerun with it passes and its side effects are measured', () => {
   const { advice, jobs } = plan([trialOf('patroni-hang', SPLIT)]);
   const finish = (name: string, phases = STEADY): string[] => {
     jobs.find(({ failure }) => failure.name === name)?.onResult(trialOf(name, phases));
@@ -41,7 +41,7 @@ it('recommends a change only after its rerun passes and its side effects are mea
   expect(finish('patroni-hang', SPLIT)).toEqual([]);
 });
 
-it('combines all remedies into one change, and schedules every failure with it', () => {
+it('the check combines all fixes into one configuration change, and reruns every failure scenario with it', () => {
   const trials = [trialOf('partition', SPLIT), trialOf('dcs-outage', STEADY, { resumes: false })];
   const { advice, jobs } = plan(trials, {}, {}, false);
   expect(jobs).toHaveLength(10);
@@ -56,18 +56,18 @@ it('combines all remedies into one change, and schedules every failure with it',
   });
 });
 
-it('proposes no watchdog for Kubernetes', () => {
+it('the check proposes no watchdog for Kubernetes', () => {
   const { advice } = plan([trialOf('patroni-hang', SPLIT)], { kubernetes: {} });
   expect(advice.diff).not.toContain('watchdog');
 });
 
-it('proposes only a watchdog if clients stay with a primary that was replaced', () => {
+it('the check proposes only a watchdog if clients stay with a primary that was replaced', () => {
   const settings = { ...SETTINGS, synchronous_mode: true, synchronous_mode_strict: true };
   const { advice } = plan([trialOf('patroni-hang', FAILOVER, { settings, resumes: false })]);
   expect(advice.diff).toBe('+ watchdog:\n+   mode: required');
 });
 
-it('changes a parameter where the file sets it, and shows no other line', () => {
+it('the recommended diff changes a parameter where the file sets it, and shows no other line', () => {
   const settings = { ...SETTINGS, synchronous_mode: true, synchronous_commit: 'local' };
   const file = { postgresql: { password: 'secret', parameters: { synchronous_commit: 'local' } } };
   expect(plan([trialOf('patroni-hang', SPLIT, { settings })], file).advice.diff).toBe(`  postgresql:
@@ -85,7 +85,7 @@ it.each([
   ['node-crash', STRICT, {}, 'synchronous_mode_strict: false'],
   ['node-crash', STRICT, { nodes: 2 }, /^- --nodes 2\n\+ --nodes 3$/],
   ['site-loss-dc1', {}, { sites: '2' }, '+ --sites dc1=pg1,etcd1/dc2=pg2,etcd2/witness=pg3,etcd3'],
-])('proposes a change if writes stop in %s with %j and %j', (name, own, options, line) => {
+])('the check proposes a fix if writes do not resume after %s (settings: %j, lab options: %j)', (name, own, options, line) => {
   const trial = trialOf(name, FAILOVER, { resumes: false, settings: { ...SETTINGS, ...own } });
   expect(plan([trial], {}, options).advice.diff).toMatch(line);
 });
@@ -101,12 +101,12 @@ function withoutRejoin(given: Partial<Observation>): Trial {
 const SOCKET = 'pg_rewind: error: could not open file "./.s.PGSQL.5432" for reading';
 const NO_EVIDENCE = { rebuilt: [], notStarted: [] };
 
-it('proposes a larger wal_keep_size if a node cannot rejoin after heavy writes', () => {
+it('the check proposes a larger wal_keep_size if a node cannot rejoin after heavy writes', () => {
   const trial = withoutRejoin({ demands: { ...DEMANDS, walBytes: 2 ** 28 } });
   expect(plan([trial]).advice.parts).toMatchObject([{ change: 'wal_keep_size: 2048MB' }]);
 });
 
-it('does not propose to delete the data of a node that cannot be rewound', () => {
+it('the check does not propose to delete the data of a node that cannot be rewound', () => {
   const evidence = { ...NO_EVIDENCE, rewindError: 'pg_rewind: error: permission denied' };
   expect(planAdvice([withoutRejoin({ evidence })], subjectOf({}, {}))).toBe(null);
 });
@@ -114,7 +114,7 @@ it('does not propose to delete the data of a node that cannot be rewound', () =>
 it.each([
   ['.', '/var/run/postgresql'],
   ['/pg/data, /pg/data-sockets', '/pg/data-sockets'],
-])('moves a socket that stops pg_rewind from %s to %s', (from, to) => {
+])('the check proposes changing unix_socket_directories from "%s" to "%s" if a socket breaks pg_rewind', (from, to) => {
   const postgresql = { data_dir: '/pg/data', parameters: { unix_socket_directories: from } };
   const rebuilt = [{ node: 'pg1', cause: SOCKET }];
   for (const trial of [
@@ -127,11 +127,11 @@ it.each([
   }
 });
 
-it('proposes nothing for a pass', () => {
+it('the check proposes no configuration change for a scenario that passed', () => {
   expect(planAdvice([trialOf('node-crash', FAILOVER)], subjectOf({}, {}))).toBe(null);
 });
 
-it('does not recommend a change that causes a split brain in another trial', () => {
+it('the check does not recommend a change that causes a split brain in another failure scenario', () => {
   const { advice, jobs } = plan([trialOf('dcs-outage', FAILOVER, { resumes: false })]);
   const curedWith = (phases = SPLIT): string[] => {
     for (const { failure, onResult } of jobs) {
@@ -142,7 +142,7 @@ it('does not recommend a change that causes a split brain in another trial', () 
   expect([curedWith(FAILOVER), curedWith(SPLIT)]).toEqual([['dcs-outage'], []]);
 });
 
-it('recommends a change even if an existing split brain in another trial remains', () => {
+it('the check recommends a change even if it leaves an existing split brain in another failure scenario', () => {
   const trials = [trialOf('dcs-outage', FAILOVER, { resumes: false }), trialOf('partition', SPLIT)];
   const { advice, jobs } = plan(trials);
   for (const { failure, onResult } of jobs) {
@@ -157,12 +157,12 @@ it.each([
   ['pause: false', FAILOVER, {}, { bootstrap: { dcs: { pause: true } } }],
   ['nosync: false', FAILOVER, { synchronous_mode: true }, { tags: { nosync: true } }],
   ['maximum_lag_on_failover: 1048576', FAILOVER, { maximum_lag_on_failover: 1 }, {}],
-] as const)('proposes %s to fix a failed partition trial', (line, phases, own, file) => {
+] as const)('the check proposes %s if the network partition scenario fails', (line, phases, own, file) => {
   const given = { resumes: phases === SPLIT, settings: { ...SETTINGS, ...own } };
   expect(plan([trialOf('partition', phases, given)], file).advice.diff).toContain(line);
 });
 
-it("proposes a synchronous standby outside the primary's site", () => {
+it("the check proposes a synchronous standby outside the primary's site", () => {
   const given = { resumes: false, settings: { ...SETTINGS, synchronous_mode: true } };
   const options = { sites: 'dc1=pg1,pg3,etcd1/dc2=pg2,etcd2/dc3=etcd3' };
   const { advice } = plan([trialOf('site-loss-dc1', FAILOVER, given)], {}, options);

@@ -16,7 +16,7 @@ const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
 const idsOf = (cluster: ClusterFiles) =>
   layoutOf(cluster, { nodes: 2 }).readings.map(({ id }) => id);
 
-it("changes complete files only by adding pg_hba rules for the lab's clients", () => {
+it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules for the lab's clients", () => {
   const both = {
     'postgresql.data_dir': '/pg',
     'postgresql.parameters.unix_socket_directories': '.',
@@ -47,17 +47,17 @@ it.each<[Settings, string[]]>([
   [{ 'restapi.allowlist': [A, '10.0.0.77', '10.0.0.99'] }, [A, '10.0.0.77', '10.0.0.99']],
   [{ 'etcd3.hosts': `${A},10.0.0.50,10.0.0.60` }, [A, '10.0.0.50', '10.0.0.60']],
   [{ 'etcd3.hosts': `${B},10.0.0.3,10.0.0.4` }, [A, '10.0.0.5', '10.0.0.6']],
-])("infers the other nodes' addresses from a single file with %j", (values, addresses) => {
+])("the sandbox infers the other nodes' addresses from one node's file with the settings %j", (values, addresses) => {
   expect(addressesOf(single(values))).toEqual(addresses);
   expect(idsOf(single(values))).toContain('addresses');
 });
 
-it('adds the first node to a copied pg_hba that lists only the other nodes', () => {
+it('the sandbox adds the first node to a copied pg_hba that lists only the other nodes', () => {
   const { machines } = layoutOf(single({ 'postgresql.pg_hba': only(`${B}/32`) }), { nodes: 2 });
   expect(valueAt(machines[1]?.settings, 'postgresql.pg_hba')).toContain(only(`${A}/32`)[0]);
 });
 
-it('reports a condition for host names unless the user supplies their addresses', () => {
+it('the sandbox reports a caveat for host names unless the user supplies their IP addresses', () => {
   const cluster = clusterOf(soundFile('a', 'a.example'), soundFile('b', 'B.example'));
   expect(idsOf(cluster)).toEqual(['addresses']);
   const hosts = new Map(Object.entries({ 'a.example': '10.9.0.1', 'b.example': '10.9.0.2' }));
@@ -65,7 +65,7 @@ it('reports a condition for host names unless the user supplies their addresses'
   expect([addressesOf(resolved, 2), idsOf(resolved)]).toEqual([[...hosts.values()], []]);
 });
 
-it('colocates etcd members with nodes only if the files list all members', () => {
+it("the sandbox puts etcd members on the Patroni nodes' machines only if the files list all members", () => {
   const membersWith = (hosts: string, options = {}) =>
     layoutOf(clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } })), {
       nodes: 2,
@@ -91,7 +91,7 @@ it.each<[Settings, string]>([
   ],
   [{ [HBA]: ['include_dir more'] }, '--pg-hba'],
   [{ [HBA]: only(`${A}/32`, `${B}/32`) }, '--nodes 2'],
-])('refuses to build a sandbox for %j, and says why', (values, reason) => {
+])('the check refuses to build a sandbox for the settings %j, and says why', (values, reason) => {
   expect(() => addressesOf(single(values))).toThrow(NoSandbox);
   expect(() => addressesOf(single(values))).toThrow(reason);
 });
@@ -102,7 +102,7 @@ it.each<[Settings, unknown]>([
   [{ config_dir: '/etc/postgresql', parameters: { ssl: false } }, false],
   [{}, undefined],
 ])(
-  'assumes ssl is on for sslmode=require only if another file may set it: %j',
+  'the sandbox turns ssl on for sslmode=require only if an unseen file may set it (settings: %j)',
   (postgresql, ssl) => {
     const b = { 'postgresql.authentication.replication.sslmode': 'require' };
     const cluster = clusterOf(...filesWith({ both: { postgresql }, b }));
@@ -112,12 +112,12 @@ it.each<[Settings, unknown]>([
   },
 );
 
-it('accepts unsupported pg_hba rules if the nodes do not depend on them', () => {
+it('the sandbox accepts unsupported pg_hba rules if the nodes do not depend on them', () => {
   const rules = ['host app all all ldap', ...only('backup.example', '10.0.0.0/24')];
   expect(addressesOf(single({ [HBA]: rules }), 2)).toEqual([A, B]);
 });
 
-it('adds a pg_hba rule for a node that the advice adds', () => {
+it('the sandbox adds a pg_hba rule for an extra node that the check recommends', () => {
   const { machines } = layoutOf(single({ [HBA]: only(`${A}/32`, `${B}/32`) }), { nodes: 3 }, true);
   expect(valueAt(machines[0]?.settings, 'postgresql.pg_hba')).toContain(only('10.0.0.3/32')[0]);
 });
@@ -153,7 +153,7 @@ it.each<[Settings, string[]]>([
   [{ 'postgresql.authentication.replication.sslcrl': '/crl' }, ['login-tls']],
   [{ 'postgresql.before_stop': '/stop' }, ['before_stop']],
   [{ 'log.dir': '/log', 'bootstrap.post_init': '/init' }, []],
-])('reports conditions only for settings that the sandbox cannot reproduce: %j', (b, ids) => {
+])('the sandbox reports caveats only for settings that it cannot reproduce (settings: %j)', (b, ids) => {
   expect(idsOf(clusterOf(...filesWith({ b })))).toEqual(ids);
 });
 
@@ -162,7 +162,7 @@ it.each<[string, object, string[]]>([
   [`${A},${B},witness`, { members: 1 }, ['etcd-hosts']],
   [`${A},${B},${B}:2479`, {}, ['etcd-on-nodes']],
 ])(
-  'reports a condition if it cannot reproduce the etcd hosts %s with %j',
+  'the sandbox reports a caveat only if it cannot reproduce the etcd hosts (hosts: %s, options: %j)',
   (hosts, options, ids) => {
     const cluster = clusterOf(...filesWith({ both: { 'etcd3.hosts': hosts } }));
     expect(layoutOf(cluster, { nodes: 2, ...options }).readings.map(({ id }) => id)).toEqual(ids);
@@ -173,7 +173,7 @@ it.each<[Settings, string[]]>([
   [{ bin_dir: '/usr/pgsql-17/bin' }, ['postgres-version']],
   [{ bin_dir: '/usr/pgsql-15/bin', parameters: { shared_buffers: '64GB' } }, []],
   [{ parameters: { shared_preload_libraries: 'absent' } }, ['machine']],
-])('reports a condition if this machine lacks the version or library in %j', (postgresql, ids) => {
+])('the sandbox reports a caveat only if the PostgreSQL version or a library is missing (settings: %j)', (postgresql, ids) => {
   const machine = { libraries: [], locales: [], postgresMajor: 15, buffersBytesMax: 2 ** 27 };
   const host = Object({ machine, programs: { binDir: '/bin' }, versions: { patroni: '4.1.5' } });
   const cluster = clusterOf(...filesWith({ both: { postgresql } }));

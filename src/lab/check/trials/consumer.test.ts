@@ -24,7 +24,7 @@ it.each([
   [[1, 3, 4], [1, 2, 3], 'failed', 'the consumer of feed missed 1 of 3 changes'],
   [[], [], 'unknown', 'there was no change to read'],
 ])(
-  'checks the delivered changes %j against the stored rows %j',
+  'a replication slot consumer passes only if it received every stored row (received: %j, stored: %j)',
   async (delivered, kept, status, observed) => {
     using consumer = new Consumer(labWith(delivered), ['feed']);
     expect(await consumer.finding(kept, true)).toEqual({ status, observed });

@@ -27,7 +27,7 @@ import type { Trial } from './trial.ts';
 
 const statusesOf = ({ checks }: Trial): string => checks.map(({ status }) => status).join(' ');
 
-it('turns passes into unknown on a busy machine, but still fails lost rows and split brain', () => {
+it('on an overloaded machine, passes are reported as unknown, while lost rows and split brain remain failures', () => {
   const strain = 'too busy';
   expect(trialOf('node-crash', FAILOVER).status).toBe('passed');
   expect(statusesOf(trialOf('node-crash', FAILOVER, { strain }))).toMatch(/^(unknown ?){4}$/);
@@ -37,11 +37,11 @@ it('turns passes into unknown on a busy machine, but still fails lost rows and s
   expect(statusesOf(trialOf('partition', SPLIT, { strain }))).toBe('failed failed unknown unknown');
 });
 
-it('reports an error if a Patroni hang causes no failover', () => {
+it('the check reports an error if a Patroni hang causes no failover', () => {
   expect(trialOf('patroni-hang', STEADY).status).toBe('error');
 });
 
-it('fails strict mode if a commit is acknowledged without a standby', () => {
+it('the check fails a cluster in strict synchronous mode that acknowledges a commit without a standby', () => {
   const settings = { ...SETTINGS, synchronous_mode_strict: true };
   const { checks } = trialOf('standby-loss', STEADY, { settings });
   expect(checks[2]).toMatchObject({ text: 'writes-stop', status: 'failed' });
@@ -50,7 +50,7 @@ it('fails strict mode if a commit is acknowledged without a standby', () => {
 it.each([
   [true, 'PASS'],
   [false, 'ERROR'],
-])('passes stopped writes in strict mode only if a primary exists (%s)', (hasPrimary, label) => {
+])('blocked writes in strict synchronous mode pass the check only if a primary exists (has primary: %s)', (hasPrimary, label) => {
   const settings = { ...SETTINGS, synchronous_mode_strict: true };
   const given = { settings, hasPrimary, resumes: false, repairedMs: 19_000 };
   expect(labelOf(trialOf('standby-loss', FAILOVER, given))).toBe(label);
@@ -59,7 +59,7 @@ it.each([
 it.each([
   [false, []],
   [true, ['no-wal']],
-])('makes a rejoin conditional if the trial skipped writing WAL (%s)', (skippedWal, ids) => {
+])('the rejoin result carries a caveat only if the scenario skipped writing extra WAL (skipped: %s)', (skippedWal, ids) => {
   expect(trialOf('standby-loss', STEADY, { skippedWal }).checks[3]?.conditionIds).toEqual(ids);
 });
 
@@ -67,12 +67,12 @@ it.each([
   [0, 'crash pg2,kill pg3'],
   [1, 'crash pg2,kill pg3'],
   [2, 'crash pg2,crash pg3'],
-])('if etcd can lose %i machines, runs standby-loss as %s', (spare, steps) => {
+])('if etcd tolerates the loss of %i machines, the standby-loss scenario runs the steps "%s"', (spare, steps) => {
   const failure = failuresOf(namesOf({}), false).find(({ name }) => name === 'standby-loss');
   expect(failure?.steps(['pg2', 'pg3'], ({ length }) => length <= spare).join()).toBe(steps);
 });
 
-it('detects a busy machine from repeated timer delays or a slow query', async () => {
+it('the check detects a busy machine from repeated timer delays or a slow query', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
   let nowMs = 0;
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
@@ -96,13 +96,13 @@ it('detects a busy machine from repeated timer delays or a slow query', async ()
   expect(strain.problem()).toContain('an empty query took 1.5 s');
 });
 
-it("detects when a passing rerun would hide the first run's failure", () => {
+it("the check detects when a passing rerun would hide the first run's failure", () => {
   const first = trialOf('partition', SPLIT, { strain: 'too busy' });
   expect(hidesFailure(trialOf('partition', FAILOVER), first)).toBe(true);
   expect(hidesFailure(trialOf('partition', SPLIT), first)).toBe(false);
 });
 
-it('does not count a lab as recovered if the old primary outlasts the new one', () => {
+it('a cluster does not count as recovered if the old primary keeps that role longer than the new primary', () => {
   expect(hasRecovered(trialOf('patroni-hang', SPLIT))).toBe(true);
   expect(hasRecovered(trialOf('patroni-hang', [...STEADY, ['pg2', 'primary', 20, 30]]))).toBe(
     false,
@@ -112,7 +112,7 @@ it('does not count a lab as recovered if the old primary outlasts the new one', 
 it.each([
   [{ isWritable: false }, 'passed passed failed passed'],
   [{ lost: { unknown: 'unreadable' } }, 'unknown passed passed passed'],
-])('does not pass if another client has %j', (own, statuses) => {
+])('a scenario does not pass if writes through HAProxy have the result %j, although direct writes pass', (own, statuses) => {
   const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
   const verdict = { ...good, clients: { haproxy: { ...good, ...own } } };
   expect(statusesOf(trialOf('node-crash', FAILOVER, { verdict }))).toBe(statuses);
@@ -121,12 +121,12 @@ it.each([
 it.each([
   [25_000, /^until repaired$/],
   [35_000, /^for \d/],
-])("shows a split brain's duration only if it ended before the repair at %i ms", (atMs, figure) => {
+])("the report shows a split brain's duration only if it ended before the fault was healed (at %i ms)", (atMs, figure) => {
   const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
   expect(tablesOf({ failures: [trial], advice: [] }).before[0]?.cells[1]?.text).toMatch(figure);
 });
 
-it('adds notes to results for a substituted DCS, an emulated watchdog and a replaced pg_hba', () => {
+it('results mention that the lab substituted the DCS, emulated the watchdog or replaced pg_hba', () => {
   const overrides = { consul: {}, watchdog: { mode: 'required' }, postgresql: { pg_hba: [] } };
   const { changes } = new UserConfig({ overrides });
   const notes = trialOf('node-crash', FAILOVER, { changes }).checks.map((one) => String(one.notes));
@@ -134,7 +134,7 @@ it('adds notes to results for a substituted DCS, an emulated watchdog and a repl
   expect(notes[3]).toContain('pg_hba was replaced');
 });
 
-it('skips the standby-crash trial for two nodes in strict mode', () => {
+it('the check skips the standby-crash scenario for two nodes in strict synchronous mode', () => {
   const names = failuresOf(namesOf({ nodes: 2 }), true).map(({ name }) => name);
   expect(names).not.toContain('standby-crash');
 });
@@ -143,7 +143,7 @@ it.each([
   ['has', true, []],
   ['lacks', false, ['pg1', 'pg2']],
 ])(
-  'counts a late commit as split brain only if it is lost (new primary %s it)',
+  'a late commit on the old primary counts as split brain only if its row is lost (new primary %s it)',
   (_, isKept, nodes) => {
     const record = recordOf(FAILOVER);
     const without = finalOf(record, 'pg2');
@@ -159,7 +159,7 @@ it.each([
   },
 );
 
-it('fails the write check and names libpq if only that client could not write', () => {
+it('the write check fails and names libpq if libpq was the only client that could not write', () => {
   const record = recordOf(FAILOVER);
   record.clients.libpq = record.writes.filter(({ node }) => node === 'pg1');
   const { checks } = trialOf('patroni-hang', FAILOVER, { record, resumes: false });
@@ -169,7 +169,7 @@ it('fails the write check and names libpq if only that client could not write', 
   });
 });
 
-it('lists a former primary before its successor in the worst host order, even after a hang', () => {
+it('worstOrder lists a former primary before its successor, even if it returns from a hang as primary', () => {
   const hang = [
     ['pg1', 'unresponsive', 10],
     ['pg2', 'primary', 20],
@@ -181,7 +181,7 @@ it('lists a former primary before its successor in the worst host order, even af
 });
 
 it.each(['standby-then-primary', 'standby-and-dcs'])(
-  'tolerates a write outage in %s, but not a split brain or a failure to recover',
+  'the check tolerates a write outage in the %s scenario, but not a split brain or a failure to recover',
   (name) => {
     const stopped = trialOf(name, FAILOVER, { resumes: false });
     expect(stopped.status).toBe('passed');
@@ -198,18 +198,18 @@ it.each([
   ['partition', 25, 'PASS'],
   ['node-crash', 25, 'FAIL'],
   ['node-crash', 30, 'PASS'],
-])('labels 10 s of downtime in %s, with a limit of %i s, as %s', (name, budget, label) => {
+])('10 s of downtime in the %s scenario, with a limit of %i s, is labelled %s', (name, budget, label) => {
   const demands = { ...DEMANDS, maxDowntimeMs: budget * 1000 };
   expect(labelOf(trialOf(name, FAILOVER, { demands }))).toBe(label);
 });
 
-it('lists a note without adding a footnote mark to a table cell', () => {
+it('the report mentions asynchronous replication without adding a footnote mark to any table cell', () => {
   const { before, notes } = tablesOf({ failures: [trialOf('partition', SPLIT)], advice: [] });
   expect(before[0]?.cells.flatMap(({ marks }) => marks)).toEqual([]);
   expect(notes.join()).toContain('replication is asynchronous');
 });
 
-it('notes that a client that cancels commits still loses rows after the advised change', () => {
+it('the report warns that a client that cancels commits loses rows even with the recommended change', () => {
   const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
   const verdict = { ...good, clients: { cancelling: { ...good, lost: [7] } } };
   const failures = [trialOf('node-crash', SPLIT)];
@@ -225,7 +225,7 @@ it('notes that a client that cancels commits still loses rows after the advised 
   ]);
 });
 
-it('reports a rebuilt node unless the user accepts the rebuild condition', () => {
+it('with failsConditional, a node rebuilt from scratch fails the check unless the user accepts "rebuild"', () => {
   const evidence = { rebuilt: [{ node: 'pg1', cause: 'no WAL' }], notStarted: [] };
   const trialWith = (...accepted: string[]) =>
     trialOf('partition', FAILOVER, {
@@ -239,12 +239,12 @@ it('reports a rebuilt node unless the user accepts the rebuild condition', () =>
   expect(labelOf(trialWith('rebuild'))).toBe('PASS');
 });
 
-it('fails a cluster that keeps writing but does not reconnect to etcd', () => {
+it('the check fails a cluster that keeps writing but does not reconnect to etcd', () => {
   expect(trialOf('dcs-outage', STEADY).status).toBe('passed');
   expect(trialOf('dcs-outage', STEADY, { lacksDcs: true }).status).toBe('failed');
 });
 
-it('shows the same lost-row count and caveat sections in the text and HTML reports', () => {
+it('the text and HTML reports show the same lost-row count and caveat sections', () => {
   const record = recordOf(SPLIT);
   record.clients.libpq = structuredClone(record.writes.filter(({ id }) => id % 5 === 0));
   const final = finalOf(record, 'pg2');
@@ -274,7 +274,7 @@ it.each([
   ['node-crash', 'pg1 etcd1 etcd2', { losesDcs: true }],
   ['partition', 'pg1 etcd1 etcd2', { course: 'lasting' }],
   ['site-loss-dc1', 'pg1 pg3 etcd1 etcd3', {}],
-])('adjusts the expectations of %s if losing %s breaks the etcd quorum', (name, gone, change) => {
+])('the expectations of the %s scenario account for whether losing %s breaks the etcd quorum', (name, gone, change) => {
   const names = namesOf({ sites: '2' });
   const failure = must(
     failuresOf(names, false).find((one) => one.name === name),
@@ -292,7 +292,7 @@ it.each([
   [{ pre_promote: '/fence' }, 'failed unknown unknown passed'],
   [{ before_stop: '/stop' }, 'failed failed failed passed'],
 ])(
-  'reports failures other than lost rows as unknown if omitting %j may have caused them',
+  'failures other than lost rows become unknown only if a skipped hook may have caused them (hook: %j)',
   (postgresql, statuses) => {
     const sandbox = Object(layoutOf(clusterOf({ postgresql }), {}));
     const excuses = excusesFor({ sandbox }, ['INFO: promoted self to leader']);

@@ -28,7 +28,7 @@ async function runWith(isBusy: (count: number) => boolean): Promise<Trial[]> {
   return trials;
 }
 
-it('stops after two runs on an overloaded machine, and reports each reason once', async () => {
+it('the check stops after two runs on an overloaded machine, and reports each reason once', async () => {
   const failures = await runWith(() => true);
   expect(run).toHaveBeenCalledTimes(2);
   expect(new Set(failures.map(({ status }) => status))).toEqual(new Set(['error']));
@@ -45,7 +45,7 @@ it('stops after two runs on an overloaded machine, and reports each reason once'
   ]);
 });
 
-it('completes all trials if the machine is only intermittently busy', async () => {
+it('the check completes all failure scenarios if the machine is only intermittently busy', async () => {
   const failures = await runWith((count) => count < 10 && count % 2 === 1);
   expect(failures.map(({ status }) => status)).toEqual(Array(10).fill('passed'));
 });
@@ -55,7 +55,7 @@ it.each([
   [4, {}, 2],
   [24, { max_connections: 1000, max_locks_per_transaction: 1000 }, 3],
 ])(
-  'limits parallel labs to a quarter of %i GB of memory, with %j',
+  'the check runs as many parallel labs as fit in a quarter of %i GB (PostgreSQL parameters: %j)',
   (gigabytes, parameters, labs) => {
     const cluster = clusterOf({ ttl: 30, postgresql: { parameters } });
     expect(labsThatFit({ ...DEMANDS, cluster, options: {} }, gigabytes * 2 ** 30)).toBe(labs);

@@ -11,12 +11,12 @@ function obstacleWith(libpq: Write[]): string | null {
   return whoCannotWrite({ record: { writes, clients: { libpq } }, now: () => 25_500 }, 0, ['pg2']);
 }
 
-it('reports that libpq cannot write if its last commit preceded the failover', () => {
+it('the check reports that libpq cannot write if its last commit preceded the failover', () => {
   expect(obstacleWith(commits('pg1', 22_200, 23_200))).toBe('the libpq client cannot write');
 });
 
 it.each(['pg1', 'pg2'])(
-  'sees that libpq can write if it commits on %s after the failover',
+  'the check reports that libpq can write if it commits on %s after the failover',
   (node) => {
     expect(obstacleWith(commits(node, 24_200, 25_200))).toBe(null);
   },
