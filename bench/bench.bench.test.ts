@@ -112,7 +112,7 @@ describe('a benchmark run', () => {
     ['', 'new revisions: found 0, expected 30'],
     ["echo 'Error distribution:'", 'the tool reports errors'],
     ['exit 3', 'exited with 3'],
-  ])('fails if the load tool writes no keys and then runs "%s"', async (more, message) => {
+  ])('fails if the load tool writes no keys, with the extra shell command "%s" in the tool', async (more, message) => {
     const tool = join(directory, 'tool');
     const summary = '\nSummary:\n Total: 1 secs\n Requests/sec: 1\n 99% in 1 secs';
     writeFileSync(tool, `#!/bin/sh\necho '${summary}'\n${more}\n`, { mode: 0o755 });
@@ -134,12 +134,12 @@ describe('a benchmark run', () => {
     ['--executable --dist=x', '--executable takes neither'],
     ['--rows=nothing', '"nothing" is not a row'],
     ['--rows=put-1 --publish', '--publish takes no other'],
-  ])('refuses %s', (args, message) => {
+  ])('rejects the invalid arguments "%s"', (args, message) => {
     expect(() => parseOptions(args.split(' '))).toThrow(message);
   });
 });
 
-describe('the report', () => {
+describe('the benchmark report', () => {
   it.each([
     ['warm.rate', [150, 160, 170], '| 1.60 (1.50–1.70); goal 1.5 |'],
     ['warm.rate', [149.9], '| **1.49**; goal 1.5 |'],
@@ -147,7 +147,7 @@ describe('the report', () => {
     ['warm.p99', [100.1], '| **1.01**; goal 1 |'],
     ['warm.p99', [70, 90], '| 0.80 (0.70–0.90); goal 1 |'],
     ['cold.netRss', [151], '| **1.51**; goal 1.5 |'],
-  ])("shows the ratio and the goal for a %s of %j against etcd's 100", (figure, ours, cell) => {
+  ])('shows the ratio to etcd and the goal if %s measures %j and etcd measures 100', (figure, ours, cell) => {
     const rounds = ours.map((value) => [value, 100]);
     expect(report({ 'txn-put': resultOf(figure, rounds) })).toContain(cell);
   });
@@ -171,14 +171,14 @@ describe('the report', () => {
     expect(chart).toContain('Of all 1 measured faults, etcd-node does worse in 1.');
   });
 
-  it('charts a longer time as worse, and a failed row without a figure', () => {
+  it("charts a longer time than etcd's as worse, and draws no point for a failed benchmark", () => {
     const etcdctl = resultOf('ms', [[400, 100]]);
     const chart = chartOf({ etcdctl });
     expect(chart).toContain(`<circle cx="${/x="(\d+)".*>4× worse/.exec(chart)?.[1]}"`);
     expect(chartOf({ etcdctl: { ...etcdctl, failure: 'timeout' } })).not.toContain('<circle');
   });
 
-  it('charts every load, and has a published figure for every label', () => {
+  it('has a chart line for every workload, and a published measurement for every line', () => {
     const lines = SECTIONS.flatMap((section) => section.lines);
     expect(LOADS.filter(({ name }) => !lines.some(([row]) => row === name))).toEqual([]);
     const chart = chartOf(readResults(join(import.meta.dirname, 'results/node26.json')));
@@ -225,11 +225,11 @@ describe('the regression guard', () => {
     [[[HEARTBEAT_CALLS_MAX + 1, 9000]], false],
     [[[0]], false],
     [[], false],
-  ])('judges the calls of a heartbeat, %j, by their limit alone', (rounds, passed) => {
+  ])('checks the function calls per heartbeat against a fixed limit, not another build (rounds: %j)', (rounds, passed) => {
     expect(guard('heartbeat', resultOf('calls', rounds)).passed).toBe(passed);
   });
 
-  it('fails the heartbeat of 0.8.0', { timeout: 120_000 }, async () => {
+  it('fails release 0.8.0 for making too many function calls per heartbeat', { timeout: 120_000 }, async () => {
     const dist = `--dist=${await builtRelease('b4a94408')}`;
     await expect(
       bench('--guard', '--rows=heartbeat', '--against=none', dist),
@@ -239,12 +239,12 @@ describe('the regression guard', () => {
     });
   });
 
-  it('fails a row that has failed or measured nothing', () => {
+  it('fails a benchmark that reported an error or measured nothing', () => {
     expect(passes([[100, 100]], { failure: 'errors' })).toBe(false);
     for (const rounds of [[], [[100]], [[0, 100]], [[0, 0]]]) expect(passes(rounds)).toBe(false);
   });
 
-  it('holds the compared builds at a barrier until each has arrived or left', async () => {
+  it('makes the compared builds wait at a barrier until each has arrived or dropped out', async () => {
     const barrier = new Barrier(3);
     const both = Promise.all([barrier.arrive(), barrier.arrive()]).then(() => 'started');
     expect(await Promise.race([both, setImmediate('waiting')])).toBe('waiting');
@@ -270,7 +270,7 @@ it.each([
   ['cpuMs', [[121, 100]], false],
   ['cpuMs', [], false],
 ])(
-  'the neighbour benchmark checks its goal for %s against the rounds %j',
+  'the benchmark of our effect on etcd peers passes the figure %s only if it meets its goal (rounds: %j)',
   (figure, rounds, passed) => {
     const at = NEIGHBOUR.lines?.findIndex((line) => line.figure === figure) ?? -1;
     expect(goalsOf(NEIGHBOUR, resultOf(figure, rounds))[at]?.passed).toBe(passed);

@@ -51,7 +51,7 @@ function resultOf(ours: Rounds, etcd: Rounds = {}): Result {
 const thrice = (value: number): number[] => [value, value, value];
 
 describe('the verdict of a fault benchmark', () => {
-  it("fails a wait above 250 ms after a leader's death, even if etcd's is longer", () => {
+  it('is a failure if clients wait over 250 ms after the leader dies, even if they wait longer on etcd', () => {
     const passes = (ms: number) =>
       verdictOf('failover-kill', resultOf({ wait: thrice(ms) }, { wait: thrice(7000) })).passed;
     expect([passes(250), passes(251)]).toEqual([true, false]);
@@ -74,7 +74,7 @@ describe('the verdict of a fault benchmark', () => {
     ['did not log why', { unexplained: [0, 1, 0] }, {}],
     ['writes, %: 100, 100 against', { put: [100, 100] }, {}],
     ['wait at the faulty member, ms: none against', {}, { struckWait: thrice(1) }],
-  ])('fails with the reason "%s"', (reason, ours, etcd) => {
+  ])('is a failure that names the offending figure: "%s"', (reason, ours, etcd) => {
     expect(verdictOf('row', resultOf(ours, etcd))).toEqual({
       passed: false,
       text: expect.stringContaining(reason),
@@ -88,11 +88,11 @@ describe('the verdict of a fault benchmark', () => {
     ['waits within 100 ms of the spread', { wait: [1099, 2000, 2000] }, { wait: [1, 1, 1000] }],
     ['one election that speeds up puts', { elections: thrice(1) }, { putMs: thrice(1300) }],
     ['a later expiry', { abandoned: thrice(9000) }, { abandoned: thrice(5000) }],
-  ])('passes %s', (_, ours, etcd) => {
+  ])('is a pass if the comparison with etcd shows %s', (_, ours, etcd) => {
     expect(verdictOf('row', resultOf(ours, etcd))).toEqual({ passed: true, text: 'ok   row' });
   });
 
-  it('fails a row that failed or has no round', () => {
+  it('is a failure if the benchmark reported an error or ran no round', () => {
     expect(verdictOf('row', { ...resultOf({}), failure: 'why' }).text).toBe('FAIL row: why');
     expect(verdictOf('row', { ...resultOf({}), rounds: [] }).passed).toBe(false);
   });
@@ -117,10 +117,10 @@ describe('the verdict of a fault benchmark', () => {
   });
 });
 
-describe('the known losses against etcd', () => {
+describe('the list of accepted shortfalls against etcd', () => {
   const recorded = readResults(join(import.meta.dirname, 'results/node26.json'));
 
-  it('let every recorded row pass', () => {
+  it('lets every recorded fault benchmark result pass', () => {
     const texts = rowsNamed(['faults']).map(({ name }) => {
       const result = recorded[name];
       return result === undefined ? `no result for ${name}` : verdictOf(name, result).text;
@@ -129,14 +129,14 @@ describe('the known losses against etcd', () => {
     expect(texts).toContainEqual(expect.stringContaining('kill-all (known loss: a member takes'));
   });
 
-  it('name only rows and figures that exist', () => {
+  it('names only benchmarks and figures that exist', () => {
     for (const [name, { bounds, unbounded = [] }] of Object.entries(KNOWN_LOSSES)) {
       const figures = Object.keys(recorded[name]?.rounds[0]?.[0] ?? {});
       expect(figures, name).toEqual(expect.arrayContaining([...Object.keys(bounds), ...unbounded]));
     }
   });
 
-  it('have no bound so loose that a benchmark could never fail it', () => {
+  it('has no bound so loose that a benchmark could never fail it', () => {
     for (const [name, { bounds }] of Object.entries(KNOWN_LOSSES)) {
       for (const [figure, bound] of Object.entries(bounds)) {
         const isShare = KINDS.some((kind) => kind === figure);
@@ -151,7 +151,7 @@ describe('the known losses against etcd', () => {
     }
   });
 
-  it('name their unbounded figures in the verdict and in the README', () => {
+  it('has each figure without a bound disclosed in the verdict and in the README', () => {
     expect(verdictOf('cpu-bursts', resultOf({ metrics: thrice(0) }))).toEqual({
       passed: true,
       text: expect.stringContaining('not judged: metrics'),
@@ -164,14 +164,14 @@ describe('the known losses against etcd', () => {
     }
   });
 
-  it('pass at their bounds, and are still shown as worse', () => {
+  it('lets a result at its bound pass, while the report shows it as worse than etcd', () => {
     const result = resultOf({ put: [0, 78, 78], wait: [2200, 2200, 9000] });
     expect(verdictOf('kill-all', result).passed).toBe(true);
     expect(faultCells(result, 1)).toContain('__78 / 100__');
     expect(chartOf({ 'kill-all': result })).toContain('etcd-node does worse in 1.');
   });
 
-  it('are left out of the verdict of a run that is no worse than etcd', () => {
+  it('is not mentioned in the verdict of a run that is no worse than etcd', () => {
     expect(verdictOf('kill-all', resultOf({})).text).toBe('ok   kill-all');
   });
 
@@ -182,7 +182,7 @@ describe('the known losses against etcd', () => {
     ['a time beyond its bound', 'kill-all', { wait: [200, 2201, 2201] }, 'a bound of 2 200'],
     ['a missing figure', 'kill-all', { put: [99, 99] }, 'writes, %: 99, 99 against'],
     ['a silent member', 'kill-all', { unexplained: [0, 1, 0] }, 'did not log why'],
-  ])('do not excuse %s', (_, name, ours, reason) => {
+  ])('does not let a benchmark pass with a shortfall that involves %s', (_, name, ours, reason) => {
     expect(verdictOf(name, resultOf(ours))).toEqual({
       passed: false,
       text: expect.stringContaining(reason),
@@ -215,7 +215,7 @@ describe("the analysis of a round's calls", () => {
     expect(figuresOf([...calls, put(900, 1100)], [], 5000)['wait']).toBe(1000);
   });
 
-  it('measures the time to resume until the last waiting call has ended', () => {
+  it('measures the recovery time up to the end of the last call that waited during the fault', () => {
     const calls = [put(0, 7000, failed), put(1500, 1510), put(2000, 9000)];
     expect(resumedMs(calls, 0, { fromMs: 1500, toMs: 1501 })).toBe(5500);
   });
@@ -262,12 +262,12 @@ it('Lanes limits the number of concurrent jobs, and starts the next after a fail
   expect((await results).map(({ status }) => status)).toEqual(Array(3).fill('rejected'));
 });
 
-it('selects all benchmark rows that begin with a prefix', () => {
+it('a name prefix selects all benchmarks whose names begin with it', () => {
   expect(rowsNamed(['failover'])).toHaveLength(9);
   expect(rowsNamed(['failover-kill'])).toHaveLength(1);
 });
 
-describe('a run', () => {
+describe('a fault benchmark run', () => {
   function bench(...args: string[]) {
     const command = [join(import.meta.dirname, 'main.mjs'), '--rounds=1', '--against=none'];
     return promisify(execFile)(process.execPath, [...command, '--counts-only', ...args]);
@@ -304,7 +304,7 @@ describe('a run', () => {
     return `--dist=${dist}`;
   }
 
-  it('exits with 1 if a member does not say why it does not serve', async () => {
+  it('exits with 1 if a member serves no calls and logs no reason', async () => {
     const silent = buildWith('silent', "process.argv.push('--log-level=error')");
     await expect(bench(silent, '--rows=one-way-to-follower')).rejects.toMatchObject({
       code: 1,

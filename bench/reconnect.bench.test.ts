@@ -19,14 +19,14 @@ import { buildSide } from './sides.ts';
 const directory = mkdtempSync(join(tmpdir(), 'etcd-bench-test-'));
 afterAll(() => rmSync(directory, { recursive: true }));
 
-describe('a trial', () => {
+describe('a trial of the reconnect benchmark', () => {
   const certificates = issueCertificates(directory, ecKeys);
   async function trial(event: Event, limitMs = 120_000): Promise<Outcome> {
     const side = await buildSide('etcd-node', OWN_DIST, process.execPath);
     return runTrial({ side, event, limitMs, nodes: 6, loopWaitMs: 500, certificates, directory });
   }
 
-  it('reports a fleet that comes back after all members restart', async () => {
+  it('reports recovery if all clients reconnect after all members restart', async () => {
     const outcome = await trial(must(EVENTS['restart-all'], 'the event'));
     expect(outcome).toMatchObject({ verdict: 'recovered', cutOff: 0 });
     expect(outcome.logins).toBeGreaterThan(0);
@@ -49,7 +49,7 @@ describe('a trial', () => {
     expect(outcome.verdict).toBe('not recovered');
   });
 
-  it('counts a lost lease although its node recovers', async () => {
+  it('counts a revoked lease as lost even if its client recovers', async () => {
     const outcome = await trial(async (leader) => {
       const token = await leader.rootToken();
       const { leases } = await leader.call('lease/leases', {}, token);
@@ -64,7 +64,7 @@ it.each([
   [9000, [300, 600, 1200, 2400]],
   [100, [300, 150, 75]],
   [0, [300, 150, 75, 37]],
-])('the search for a capacity of %d nodes tries the fleet sizes %j', async (capacity, expected) => {
+])('the capacity search, if a cluster can serve %d clients, tries the client counts %j', async (capacity, expected) => {
   const tried: number[] = [];
   await runSeries({ first: 300, min: 30, max: 2400 }, async (nodes) => {
     tried.push(nodes);
@@ -73,7 +73,7 @@ it.each([
   expect(tried).toEqual(expected);
 });
 
-describe('the report', () => {
+describe("the reconnect benchmark's report", () => {
   const good: TrialResult = {
     side: 'etcd-node',
     event: 'restart-all',
@@ -96,7 +96,7 @@ describe('the report', () => {
     [{ nodes: 600, verdict: 'not recovered' }, '300 (300)'],
     [{ nodes: 600, verdict: 'failed before the event' }, '300 (300)'],
     [{ verdict: 'not recovered' }, 'under 300 (under 300)'],
-  ])('summarizes a passed trial of 300 nodes and the trial %j as %s', (other, cell) => {
+  ])('combines a passed 300-node trial and a second trial with the result %j into the capacity "%s"', (other, cell) => {
     expect(summaryTable([good, { ...good, ...other }])).toContain(`| ${cell} |`);
   });
 

@@ -8,7 +8,7 @@ import { Fifo } from '../support/fifo.ts';
 import { COMMANDS, EXAMPLES } from './command-examples.ts';
 import { checkPipesAndTimeouts } from './command-pipes.ts';
 
-it('has examples only for commands that exist', () => {
+it('every example invocation in the pipe tests names a command that exists', () => {
   expect(Object.keys(EXAMPLES).filter((name) => !COMMANDS.has(name))).toEqual([]);
 });
 

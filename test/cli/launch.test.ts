@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 
-it('loads dependencies from node_modules, and only when they are needed', async () => {
+it('the built package loads dependencies from node_modules, and only when they are needed', async () => {
   const script = `
     const { dependencies } = require('./package.json');
     const isLoaded = (name) =>
@@ -22,7 +22,7 @@ it('loads dependencies from node_modules, and only when they are needed', async 
   expect(stdout).toBe('\npino,prom-client\n');
 });
 
-it('a program finds its lazily loaded modules', async () => {
+it('the built etcdctl can run `check datascale`, whose code is loaded lazily', async () => {
   await using etcd = await startEtcd({ memory: true });
   const command = [`--endpoints=${etcd.clientUrls[0]}`, 'check', 'datascale'];
   const check = promisify(execFile)(process.execPath, ['dist/etcdctl.js', ...command]);

@@ -39,7 +39,7 @@ afterAll(() => {
 });
 
 describe.runIf(canRun && process.platform !== 'win32').each(['unreadable', 'file'])(
-  'with the entry "%s" on the PATH',
+  'with an unusable entry (%s) on the PATH',
   (entry) => {
     const [program = '', ...args] = [...COMMAND, `PATH=${directory}:${join(directory, entry)}`];
     const node = (...words: string[]) =>
@@ -48,12 +48,12 @@ describe.runIf(canRun && process.platform !== 'win32').each(['unreadable', 'file
     it.each([
       ['missing', 127, 'command not found'],
       ['file', 126, 'permission denied'],
-    ])('run reports the program "%s" as a shell does', async (name, code, cause) => {
+    ])('etcd-node run gives a shell\'s error and exit code if it cannot execute the program "%s"', async (name, code, cause) => {
       const stderr = `${name}: ${cause}\n`;
       await expect(node(ETCD, 'run', '--', name)).rejects.toMatchObject({ code, stderr });
     });
 
-    it.each(['lock a', 'watch a --rev=1 --'])('etcdctl %s reports as Go does', async (words) => {
+    it.each(['lock a', 'watch a --rev=1 --'])('etcdctl %s prints Go\'s "executable file not found" error for a missing program', async (words) => {
       await using etcd = await startEtcd({ seed: { a: '1' } });
       const ended = node(ETCDCTL, `--endpoints=${etcd.clientUrls}`, ...words.split(' '), 'missing');
       await expect(ended).rejects.toMatchObject({
@@ -64,7 +64,7 @@ describe.runIf(canRun && process.platform !== 'win32').each(['unreadable', 'file
 
     // Under root, the lab first looks up the user postgres.
     const hasUser = !isRoot || spawnSync('id', ['postgres']).status === 0;
-    it.runIf(hasUser)('the lab says how to install Patroni', async () => {
+    it.runIf(hasUser)('the Patroni lab reports that Patroni is not installed', async () => {
       const flags = ['--dir', join(directory, 'lab'), '--postgres-bin', directory];
       await expect(node(ETCD, 'lab', 'patroni', ...flags)).rejects.toThrow(
         'Patroni is not installed',

@@ -135,7 +135,7 @@ it.each([
   ['has expired', () => ca.issue({ validDays: [-3, -1] }), []],
   ['is valid for 10.0.0.1', () => ca.issue({ names: ['10.0.0.1'] }), []],
   ['authentication failed', () => own, ['--peer-cert-allowed-cn=other']],
-])('a member keeps running after it dials a peer: certificate %s', async (error, issue, flags) => {
+])('a member logs the TLS error "certificate %s" when it dials a peer, and keeps running', async (error, issue, flags) => {
   const { cert, key } = issue();
   const peer = createServer({ cert, key }, (socket) => socket.on('error', () => {}));
   onTestFinished(() => void peer.close());

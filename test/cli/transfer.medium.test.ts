@@ -29,7 +29,7 @@ function keys(count: number): Record<string, string> {
   return Object.fromEntries(Array.from({ length: count }, (_, i) => [`k${i}`, 'v']));
 }
 
-it.runIf(process.platform !== 'win32')('an interrupted import counts what it wrote', async () => {
+it.runIf(process.platform !== 'win32')('etcdctl import reports how many keys it wrote when SIGINT interrupts it', async () => {
   // One key per request, so the import is far from done when the first key arrives.
   await using etcd = await startEtcd({ maxTxnOps: 1 });
   const child = etcdctl(etcd, ['import']);
@@ -55,7 +55,7 @@ it.runIf(existsSync('/dev/full')).each([0, 1, 1000])(
   },
 );
 
-it('an export whose reader has gone exits silently, as after SIGPIPE', async () => {
+it('etcdctl export exits silently, as on SIGPIPE, if its output pipe is closed', async () => {
   await using etcd = await startEtcd({ seed: keys(1) });
   const child = etcdctl(etcd, ['export']);
   child.stdout?.destroy();

@@ -102,7 +102,7 @@ describe('etcdctl', () => {
   it.each([
     [{ auth: true }, '--user'],
     [{ quotaBackendBytes: 1 }, 'alarm disarm'],
-  ])('prints a hint when a server with %j refuses a command', async (options, hint) => {
+  ])('prints a hint when a server started with the options %j refuses a command', async (options, hint) => {
     await using etcd = await startEtcd(options);
     for (const command of ['put a b', 'endpoint health']) {
       const line = `${command} --endpoints=${etcd.clientUrls} --command-timeout=25s`;

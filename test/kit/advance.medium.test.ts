@@ -50,7 +50,7 @@ async function linkHeartbeatBytes({ clientUrls }: Etcd): Promise<number> {
   return Number(/peer_received_bytes_total\{From="0"\} (\S+)/.exec(metrics)?.[1] ?? 0);
 }
 
-describe('the links between members', () => {
+describe('the peer connections of an embedded cluster', () => {
   it('stay up through a 70-minute advance without link heartbeats', async () => {
     const { leader, warningsIn } = await idleCluster();
     const before = await linkHeartbeatBytes(leader);
@@ -84,13 +84,13 @@ describe('the links between members', () => {
     expect(await warningsIn('1m')).toEqual([]);
   });
 
-  it('fail version requests across a partition', async () => {
+  it("fail a member's /version requests to an isolated peer", async () => {
     const { cluster, follower, warningsIn } = await idleCluster();
     cluster.isolate(follower.name);
     expect(await warningsIn('5s')).toContain(NO_VERSION);
   });
 
-  it("time out if the test's own proxy goes silent, and only then", async () => {
+  it('through an external proxy time out only once the proxy drops all traffic', async () => {
     const { cluster, leader, follower, warningsIn } = await idleCluster();
     const proxy = new FaultProxy();
     onTestFinished(() => proxy.close());
@@ -122,7 +122,7 @@ describe('the links between members', () => {
   });
 });
 
-describe('one large advance and many small ones', () => {
+describe('advancing manual time in one large step or in many small steps', () => {
   const FAULT_MS = 60_000;
   /** An election restarts every TTL, and takes a random time that is well below this. */
   const MARGIN_S = 15;
@@ -156,7 +156,7 @@ describe('one large advance and many small ones', () => {
   }
 
   it.each(FAULTS)(
-    'give the same leader and the same expired leases with %s',
+    'gives the same leader and the same expired leases with %s',
     async (name, leader, strike) => {
       const random = seededRandom(SEED * FAULTS.length + FAULTS.findIndex(([at]) => at === name));
       const seconds = FAULT_MS / 1000;

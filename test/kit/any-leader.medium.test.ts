@@ -40,7 +40,7 @@ it("a member's own client does not fail over to another member", async () => {
   expect(await cluster.dump()).toEqual({ a: '1' });
 });
 
-it.each(['m1', 'm2'])('a healed m1 has caught up, with %s as the first leader', async (leader) => {
+it.each(['m1', 'm2'])('the isolated member m1 catches up after heal(), with %s as the first leader', async (leader) => {
   await using cluster = await makeLeader(await startCluster(3, OPTIONS), leader);
   cluster.isolate('m1');
   await cluster.leader();

@@ -10,7 +10,7 @@ async function gauge(etcd: Etcd, name: string): Promise<number> {
   return Number(new RegExp(`^etcd_debugging_mvcc_${name} (\\d+)`, 'm').exec(text)?.[1]);
 }
 
-describe.each([false, true])('fail({ isCarriedOut: %s }) waits for the put', (isCarriedOut) => {
+describe.each([false, true])('fail({ isCarriedOut: %s })', (isCarriedOut) => {
   it.each<[string, (client: EtcdClient) => Promise<unknown>]>([
     ['a lock', (client) => client.lock('job', LONG)],
     ['an election', (client) => client.campaign('e', 'a', LONG)],
@@ -23,7 +23,7 @@ describe.each([false, true])('fail({ isCarriedOut: %s }) waits for the put', (is
         await first.close();
       },
     ],
-  ])('after %s and renewals', async (_, prepare) => {
+  ])('ignores the background calls from %s and from lease renewals, and fails the next put', async (_, prepare) => {
     await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
     const lease = await etcd.client.lease(60);
     await prepare(etcd.client);
@@ -35,14 +35,14 @@ describe.each([false, true])('fail({ isCarriedOut: %s }) waits for the put', (is
   });
 });
 
-it('a login triggers only a fault whose method is authenticate', async () => {
+it('a login triggers an injected fault only if the fault names the method authenticate', async () => {
   await using etcd = await startEtcd({ auth: true, bcryptCost: 4 });
   const [any, login] = [etcd.fail(), etcd.fail({ method: 'authenticate' })];
   await expect(etcd.client.put('k', 'v')).rejects.toMatchObject({ method: 'KV/Put' });
   expect([any.hits, login.hits]).toEqual([1, 1]);
 });
 
-it('background checks after a broken watch trigger no fault for reads or transactions', async () => {
+it('the background reads of a lock and a mirror after a broken watch do not trigger get or txn faults', async () => {
   await using etcd = await startEtcd();
   const { client } = etcd;
   const [lock, mirror] = [await client.lock('job', LONG), await client.mirror('a')];
@@ -55,7 +55,7 @@ it('background checks after a broken watch trigger no fault for reads or transac
   expect(faults.map(({ hits }) => hits)).toEqual([0, 0]);
 });
 
-it('a finished renewal does not use up the fault for the next one', async () => {
+it('a leaseKeepAlive fault that is injected after one renewal fails the next renewal', async () => {
   await using etcd = await startEtcd();
   const lease = await etcd.client.lease(600, { keepAlive: false });
   await lease.renew();
@@ -64,7 +64,7 @@ it('a finished renewal does not use up the fault for the next one', async () => 
 });
 
 it.each([Number.POSITIVE_INFINITY, 1000])(
-  'a fault for %d calls also fails background renewals',
+  'fail({ times: %d }) fails background lease renewals, so the client loses its lease',
   async (times) => {
     await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
     const lease = await etcd.client.lease(3);

@@ -32,7 +32,7 @@ async function advanceInTicks(cluster: EtcdCluster, seconds: number) {
   for (let ticks = 0; ticks < seconds * 10; ticks++) await cluster.advance('100ms');
 }
 
-it('rejects other values, and a contradicting setting', async () => {
+it('startEtcd() rejects an unknown behaveAs value, and one that contradicts extBehaveAs', async () => {
   await expect(startEtcd({ behaveAs: '3.5' as '3.7' })).rejects.toThrow(
     'option behaveAs must be one of etcd-node, 3.7, not 3.5',
   );
@@ -45,8 +45,8 @@ it('rejects other values, and a contradicting setting', async () => {
   );
 });
 
-describe("as 3.7, when the leader is paused, a follower's", () => {
-  it('write and renewal time out, and its read fails at the election', async () => {
+describe('with behaveAs 3.7 and a paused leader', () => {
+  it('a follower times out a write and a lease renewal, and fails a read with "leader changed"', async () => {
     const timing = { heartbeatInterval: 100, electionTimeout: 1000 };
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', ...timing });
     const { leader, follower } = await rolesOf(cluster);
@@ -66,7 +66,7 @@ describe("as 3.7, when the leader is paused, a follower's", () => {
     expect(await follower.client.get('k')).toBeNull();
   });
 
-  it('renewal succeeds if the pause ends before the timeout', async () => {
+  it('a lease renewal at a follower succeeds if the pause ends before the timeout', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual' });
     const { leader, follower } = await rolesOf(cluster);
     await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
@@ -82,7 +82,7 @@ describe("while only the leader's disk is slow", () => {
   const timing = { time: 'manual', heartbeatInterval: 100, electionTimeout: 1000 } as const;
 
   it.each(BOTH)(
-    "as %s, a follower's write waits for that disk only with behaveAs 3.7",
+    'a write at a follower waits for that disk only when emulating etcd 3.7 (behaveAs: %s)',
     async (behaveAs) => {
       await using cluster = await startCluster(3, { behaveAs, ...timing });
       const { leader, follower } = await rolesOf(cluster);
@@ -98,7 +98,7 @@ describe("while only the leader's disk is slow", () => {
     },
   );
 
-  it('as 3.7, the leader is replaced, and then fails lease renewals', async () => {
+  it('with behaveAs 3.7, a new leader is elected, and the old one fails lease renewals', async () => {
     await using cluster = await startCluster(3, { behaveAs: '3.7', ...timing });
     const { leader, follower } = await rolesOf(cluster);
     await postJson(leader, 'lease/grant', { ID: '1', TTL: 60 });
@@ -114,7 +114,7 @@ describe("while only the leader's disk is slow", () => {
   });
 });
 
-describe.each(BOTH)('with auth, as %s', (behaveAs) => {
+describe.each(BOTH)('with auth enabled and behaveAs %s', (behaveAs) => {
   const isEtcd = behaveAs === '3.7';
   const auth = { users: { app: { password: 'secret', readWrite: ['k'] } } };
   const login = async (etcd: Etcd) => {
@@ -126,7 +126,7 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
   };
 
   it.each(['lock/lock', 'election/campaign'])(
-    `a cancelled %s ${isEtcd ? 'keeps' : 'leaves'} its place in the queue`,
+    `a cancelled %s call ${isEtcd ? 'keeps' : 'deletes'} its key in the queue of waiters`,
     async (path) => {
       await using etcd = await startEtcd({ behaveAs, auth });
       const headers = await login(etcd);
@@ -140,7 +140,7 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
     },
   );
 
-  it(`a watch ${isEtcd ? 'outlives' : 'ends with'} its user's permission`, async () => {
+  it(`a watch ${isEtcd ? 'continues' : 'is cancelled'} when its user loses read permission`, async () => {
     await using etcd = await startEtcd({ behaveAs, auth });
     const headers = await login(etcd);
     const response = await post(etcd, 'watch', { create_request: { key: KEY } }, { headers });
@@ -156,7 +156,7 @@ describe.each(BOTH)('with auth, as %s', (behaveAs) => {
 });
 
 it.each(BOTH)(
-  'as %s, gateway errors have the old `error` field unless behaveAs is 3.7',
+  'gateway errors omit the legacy `error` field only when emulating etcd 3.7 (behaveAs: %s)',
   async (behaveAs) => {
     await using etcd = await startEtcd({ behaveAs });
     const fields = behaveAs === '3.7' ? ['code', 'message'] : ['error', 'message', 'code'];
@@ -166,7 +166,7 @@ it.each(BOTH)(
 
 describe.each(['real', 'manual'] as const)('in %s time', (time) => {
   it.each(BOTH)(
-    'as %s, an event can arrive after the response to its write only with behaveAs 3.7',
+    "a watch event can arrive after its write's response only when emulating etcd 3.7 (behaveAs: %s)",
     async (behaveAs) => {
       await using etcd = await startEtcd({ behaveAs, time, orderSeed: 1 });
       const watch = etcd.client.watch('k');

@@ -6,7 +6,7 @@ import { gatewayPut, post } from '../support/post.ts';
 
 const MANUAL = { time: 'manual' } as const;
 
-describe('a check-then-act race', () => {
+describe("a client's check-then-act race that hold() provokes", () => {
   type Claim = (client: EtcdClient, job: string) => Promise<boolean>;
   const planted: Claim = async (client, job) => {
     if ((await client.get(job)) !== null) return false;
@@ -38,8 +38,8 @@ describe('a check-then-act race', () => {
   });
 });
 
-describe('hold', () => {
-  it('holds several calls, which heal() releases in order', async () => {
+describe('hold()', () => {
+  it('blocks several calls until heal() releases them in order', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'put', times: 2 });
     const puts = ['1', '2', '3'].map((value) => etcd.client.put('a', value));
@@ -51,7 +51,7 @@ describe('hold', () => {
     expect([hold.hits, hold.isActive]).toEqual([2, false]);
   });
 
-  it('executes a write after its client has given up', async () => {
+  it('lets a blocked write execute on release, even if its client has given up', async () => {
     await using etcd = await startEtcd(MANUAL);
     const [hold, abort] = [etcd.hold({ method: 'put' }), new AbortController()];
     const put = etcd.client.put('a', 'old', { signal: abort.signal }).catch(String);
@@ -109,7 +109,7 @@ describe('hold', () => {
     },
   );
 
-  it('says that it was not reached', async () => {
+  it('rejects reached() if no call matches before the timeout or before release()', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'txn' });
     await etcd.client.put('a', '1');
@@ -119,7 +119,7 @@ describe('hold', () => {
     await expect(waiting).rejects.toThrow('it was released');
   });
 
-  it.each(['restart', 'reset'] as const)('does not execute a held write on %s', async (name) => {
+  it.each(['restart', 'reset'] as const)('discards a blocked write when %s() is called', async (name) => {
     await using cluster = await startCluster(1, MANUAL);
     const hold = cluster.hold();
     const put = gatewayPut(cluster, 'a').then(
@@ -134,8 +134,8 @@ describe('hold', () => {
   });
 });
 
-describe('fail', () => {
-  it('loses one response on whichever member gets the call', async () => {
+describe('fail()', () => {
+  it('with isCarriedOut applies one write and returns an error, on whichever member gets the call', async () => {
     await using cluster = await startCluster(3, MANUAL);
     const link = await cluster.link();
     for (const owner of [cluster, link]) {
@@ -148,7 +148,7 @@ describe('fail', () => {
     expect(await cluster.member('m1').history('a')).toHaveLength(6);
   });
 
-  it('ends only the open streams that watch the prefix', async () => {
+  it('with a prefix fails only the open watch streams on that prefix', async () => {
     await using etcd = await startEtcd(MANUAL);
     const watch = (name: string) => post(etcd, 'watch', { create_request: { key: btoa(name) } });
     const [spared, failed] = [await watch('a/1'), await watch('b/1')];
@@ -158,7 +158,7 @@ describe('fail', () => {
     await spared.body?.cancel();
   });
 
-  it("on a link is cleared by that link's heal(), which keeps other faults", async () => {
+  it("on a client link is cleared by that link's heal(), while faults elsewhere stay active", async () => {
     await using etcd = await startEtcd(MANUAL);
     const [a, b] = [await etcd.link(), await etcd.link()];
     const faults = [a.fail(), b.fail(), etcd.fail()];
@@ -168,7 +168,7 @@ describe('fail', () => {
   });
 });
 
-it('lets open connections die silently while new ones work', async () => {
+it('silenceConnections() drops requests on open connections without closing them, and serves new ones', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
   const socket = connect(Number(new URL(link.clientUrls[0] ?? '').port), '127.0.0.1');
@@ -190,8 +190,8 @@ it('lets open connections die silently while new ones work', async () => {
   expect(Object.keys(await etcd.dump())).toEqual(['a', 'b', 'd']);
 });
 
-describe('a delay in manual time', () => {
-  it('between members ends without an advance', async () => {
+describe('in manual time', () => {
+  it('a write completes without advance() despite a 5 ms delay between members', async () => {
     await using cluster = await startCluster(2, MANUAL);
     const fault = cluster.disturb('m1', 'm2', { delay: '5ms' });
     expect((await gatewayPut(cluster, 'a')).status).toBe(200);
@@ -200,7 +200,7 @@ describe('a delay in manual time', () => {
 });
 
 describe('overlapping faults', () => {
-  it('reset() fails a held write with a status that clients do not retry', async () => {
+  it('reset() fails a write that hold() blocks, with a status that clients do not retry', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'put' });
     const put = gatewayPut(etcd, 'a').then((response) => response.json());
@@ -209,14 +209,14 @@ describe('overlapping faults', () => {
     expect(await put).toMatchObject({ code: 9, message: 'etcd was reset' });
   });
 
-  it('fail() with isCarriedOut also replaces an error response', async () => {
+  it("fail() with isCarriedOut replaces a call's own error with the injected error", async () => {
     await using etcd = await startEtcd(MANUAL);
     etcd.fail({ method: 'put', isCarriedOut: true });
     expect((await post(etcd, 'kv/put', { key: btoa('a'), lease: 5 })).status).toBe(503);
     expect(etcd.calls()).toMatchObject([{ fault: 'fail' }]);
   });
 
-  it('fail() with isCarriedOut replaces a response that is already held', async () => {
+  it('fail() with isCarriedOut fails a call whose response hold() is already blocking', async () => {
     await using etcd = await startEtcd(MANUAL);
     const hold = etcd.hold({ method: 'put', isCarriedOut: true });
     const put = gatewayPut(etcd, 'a');
@@ -240,8 +240,8 @@ describe('overlapping faults', () => {
   });
 });
 
-describe('matching', () => {
-  it('holds the creation of a watch, and not the events of an older one', async () => {
+describe('call matching', () => {
+  it('hold() on watch calls blocks the creation of a new watch, not the events of an existing one', async () => {
     await using etcd = await startEtcd(MANUAL);
     await etcd.client.watch('old').ready();
     const hold = etcd.hold({ method: 'watch', isCarriedOut: true });
@@ -252,14 +252,14 @@ describe('matching', () => {
     await ready;
   });
 
-  it('matches a lock by the prefix of the keys that it writes', async () => {
+  it('fail() with a prefix fails a lock call that would write a key under that prefix', async () => {
     await using etcd = await startEtcd(MANUAL);
     await post(etcd, 'lease/grant', { ID: 7, TTL: 5 });
     etcd.fail({ prefix: 'job/' });
     expect((await post(etcd, 'lock/lock', { name: btoa('job'), lease: 7 })).status).toBe(503);
   });
 
-  it('does not give a link the calls of an earlier one with its name', async () => {
+  it('a new client link does not list the calls of a closed link that had the same name', async () => {
     await using etcd = await startEtcd(MANUAL);
     const old = await etcd.link({ name: 'app' });
     await old.client.put('a', '1');
@@ -269,7 +269,7 @@ describe('matching', () => {
     await expect(idle.waitForCall({ timeout: 1 })).rejects.toThrow('timed out');
   });
 
-  it("marks the events of the client's own watches as background", async () => {
+  it("the call log marks the events of a lock's internal watch as background calls", async () => {
     await using etcd = await startEtcd(MANUAL);
     await etcd.client.lock('job');
     await etcd.waitForCall({ method: 'watch' });
@@ -277,7 +277,7 @@ describe('matching', () => {
     expect(await etcd.waitForCall({ method: 'watchEvent' })).toMatchObject({ isBackground: true });
   });
 
-  it('refuses an empty key, which no call has', async () => {
+  it('fail() rejects an empty key as its filter', async () => {
     await using etcd = await startEtcd(MANUAL);
     expect(() => etcd.fail({ key: '' })).toThrow('must not be empty');
   });

@@ -15,8 +15,8 @@ async function withStaleToken(): Promise<Etcd> {
   return etcd;
 }
 
-describe('a fault with isCarriedOut', () => {
-  it('loses the response of the retry after a stale token', async () => {
+describe('a fault that is injected after a call executes (isCarriedOut)', () => {
+  it("skips a put that is refused for a stale auth token, and fails the client's retry", async () => {
     await using etcd = await withStaleToken();
     const fault = etcd.fail({ method: 'put', ...LOST });
     await expect(etcd.client.put('a', '1')).rejects.toMatchObject({ code: 'DATA_LOSS' });
@@ -24,7 +24,7 @@ describe('a fault with isCarriedOut', () => {
     expect([fault.hits, fault.isActive, await etcd.dump()]).toEqual([1, false, { a: '1' }]);
   });
 
-  it('holds the response of the retry after a stale token', async () => {
+  it('skips a put that is refused for a stale auth token, and blocks the response to the retry', async () => {
     await using etcd = await withStaleToken();
     const hold = etcd.hold({ method: 'put', isCarriedOut: true });
     const put = etcd.client.put('a', '1');
@@ -35,7 +35,7 @@ describe('a fault with isCarriedOut', () => {
   });
 
   it.each(['fail', 'hold'] as const)(
-    'is not triggered by a refused watch, with %s()',
+    'is not triggered by a watch that the server refuses (fault: %s)',
     async (name) => {
       await using etcd = await startEtcd({ ...MANUAL, auth: true });
       const fault = etcd[name]({ method: 'watch', isCarriedOut: true });
@@ -70,7 +70,7 @@ describe('a fault with isCarriedOut', () => {
     expect([await (await put).text(), fault.hits]).toEqual([expect.stringMatching('timed out'), 0]);
   });
 
-  it('is not used up by a held response that a restart fails', async () => {
+  it('stays available for the next write if a restart fails a call that hold() was blocking', async () => {
     await using cluster = await startCluster(1, MANUAL);
     const hold = cluster.hold({ method: 'put', isCarriedOut: true });
     const fault = cluster.fail({ method: 'put', ...LOST });
@@ -96,14 +96,14 @@ describe('a fault with isCarriedOut', () => {
   });
 });
 
-describe('a call whose client has left', () => {
+describe('a call that its client has cancelled', () => {
   it.each([
     ['fail', 'put', true, 0],
     ['hold', 'put', true, 0],
     ['fail', 'range', false, 0],
     ['fail', 'put', false, 1],
   ] as const)(
-    'gives %s() on a %s with isCarriedOut %s a count of %d hits',
+    'triggers a fault only if it is a write yet to execute (%s() on %s, isCarriedOut: %s, hits: %d)',
     async (name, method, isCarriedOut, hits) => {
       await using etcd = await startEtcd(MANUAL);
       const [late, abort] = [etcd.hold({ method }), new AbortController()];
@@ -131,7 +131,7 @@ it('only one fault hits a stream, even if a paused member has not closed it yet'
   await watch.text();
 });
 
-describe('isWrite', () => {
+describe('the isWrite call filter', () => {
   it('selects the calls that can change keys', async () => {
     await using etcd = await startEtcd(MANUAL);
     const { client } = etcd;
@@ -155,7 +155,7 @@ describe('isWrite', () => {
     expect(names(false).join()).toBe('leaseGrant,get,reads,inner get');
   });
 
-  it('loses the response of a write that took effect, with isCarriedOut', async () => {
+  it('combined with isCarriedOut fails the response of a write that took effect', async () => {
     await using etcd = await startEtcd({ ...MANUAL, seed: { taken: '1' } });
     const create = (name: string) =>
       etcd.client.txn().if(key(name).isMissing()).do(op.put(name, '2')).else(op.get(name)).commit();
@@ -173,7 +173,7 @@ describe('unhitFaults', () => {
   const reasons = (etcd: Etcd) =>
     etcd.callLog().unhitFaults[0]?.nearMisses.map((line) => line.replace(/.*default /, ''));
 
-  it('lists faults of every kind until they are hit, also after a reset', async () => {
+  it('lists link, disk and call faults that were never triggered, and keeps them across reset()', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link({ name: 'app' });
     link.blackHole().clear();
@@ -187,7 +187,7 @@ describe('unhitFaults', () => {
     expect(texts(etcd)).toEqual(unhit);
   });
 
-  it('keeps the latest 100', async () => {
+  it('lists only the latest 100 faults that were never triggered', async () => {
     await using etcd = await startEtcd(MANUAL);
     for (let i = 0; i < 102; i++) etcd.fail({ key: `${i}` });
     expect([texts(etcd).length, texts(etcd)[0]]).toEqual([100, 'default.fail({"key":"2"})']);

@@ -5,7 +5,7 @@ import { gatewayPut, post } from '../support/post.ts';
 const MANUAL = { time: 'manual' } as const;
 
 describe('the call log', () => {
-  it('has the time, keys, lease, outcome and revision of each call', async () => {
+  it('records the time, keys, lease, outcome and revision of each call', async () => {
     await using etcd = await startEtcd(MANUAL);
     const { client } = etcd;
     const { id } = await client.rpc.leaseGrant({ ttl: 60 });
@@ -47,7 +47,7 @@ describe('the call log', () => {
     expect(outcomes).toEqual(['OUT_OF_RANGE', 'CANCELED']);
   });
 
-  it('has faults and leader changes between the calls', async () => {
+  it('records faults and leader changes in order with the calls', async () => {
     await using cluster = await startCluster(3, MANUAL);
     const first = await cluster.leader();
     await first.client.put('a', '1');
@@ -79,7 +79,7 @@ describe('the call log', () => {
     for (const secret of ['secret', token]) expect(log).not.toContain(secret);
   });
 
-  it('says what it has dropped, and refuses a count that could be too low', async () => {
+  it('reports how many old entries it dropped, and calls() throws if a query covers them', async () => {
     await using etcd = await startEtcd({ callLogSize: 3 });
     for (const name of 'abcde') await gatewayPut(etcd, name);
     const { entries, dropped, lastId, text } = etcd.callLog();
@@ -91,7 +91,7 @@ describe('the call log', () => {
     expect(etcd.calls()).toEqual([]);
   });
 
-  it('is bounded in bytes too', async () => {
+  it('drops entries when large keys exceed its size limit in bytes', async () => {
     await using etcd = await startEtcd();
     for (let i = 0; i < 34; i++) await etcd.client.get('k'.repeat(2 ** 20));
     expect(etcd.callLog({ last: 0 }).dropped).toBeGreaterThan(2);
@@ -113,7 +113,7 @@ describe('the call log', () => {
     [{ method: 'get', isWrite: true }, 'range is never a write'],
     [{ method: 'put', isWrite: false }, 'put is always a write'],
     [{ isWrite: 'yes' }, 'must be a boolean'],
-  ])('refuses %j, as faults do', async (filter, text) => {
+  ])('rejects the invalid filter %j, as do fail() and hold()', async (filter, text) => {
     await using etcd = await startEtcd();
     for (const name of ['calls', 'fail', 'hold', 'waitForCall'] as const) {
       const result = (async () => etcd[name](filter as never))();
@@ -124,7 +124,7 @@ describe('the call log', () => {
 });
 
 describe('waitForCall', () => {
-  it('counts earlier and later calls, and shows the log when it times out', async () => {
+  it('counts calls made before and after the wait began, and includes the call log in its timeout error', async () => {
     await using etcd = await startEtcd(MANUAL);
     await etcd.client.put('a', '1');
     const waiting = etcd.waitForCall({ method: 'put', count: 2 });
@@ -147,7 +147,7 @@ describe('waitForCall', () => {
     expect((await second).status).toBe(200);
   });
 
-  it.each(['reset', 'close'] as const)('rejects on %s', async (name) => {
+  it.each(['reset', 'close'] as const)('rejects if %s() is called on the member during the wait', async (name) => {
     await using etcd = await startEtcd();
     const waits = [etcd.waitForCall(), etcd.hold().reached()].map((wait) => wait.catch(String));
     await etcd[name]();
@@ -203,7 +203,7 @@ describe('the expiry of a lease', () => {
     expect(expiries(cluster)).toMatchObject([{ lease: '7' }]);
   });
 
-  it('evicts no call from the log, which also limits the number of expiries', async () => {
+  it('evicts no call from the call log, and the number of logged expiries is limited', async () => {
     await using etcd = await startEtcd({ time: 'manual', callLogSize: 10 });
     for (let id = 1; id <= 30; id++) await grant(etcd, id, id <= 8 ? 5 : 60);
     const after = etcd.callLog().lastId - 9;

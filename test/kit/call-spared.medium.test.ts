@@ -54,7 +54,7 @@ async function sendAll(etcd: Etcd, protocol: keyof typeof SENDERS) {
 }
 
 describe.each(['gateway', 'grpc'] as const)('over %s', (protocol) => {
-  it('marks as spared only the calls that are in flight during a leader change', async () => {
+  it('the call log flags only calls in flight during a leader change as ones that etcd would have failed', async () => {
     await using started = await withLease();
     const { cluster, leader, follower } = started;
     await Promise.all(SENDERS[protocol](follower));
@@ -70,7 +70,7 @@ describe.each(['gateway', 'grpc'] as const)('over %s', (protocol) => {
   });
 });
 
-it('marks only the renewal of a stream that etcd would have failed', async () => {
+it('the call log flags only the first of two renewals on a stream as one that etcd would fail in a failover', async () => {
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   cluster.isolate(leader.name);
@@ -83,7 +83,7 @@ it('marks only the renewal of a stream that etcd would have failed', async () =>
 });
 
 it.each([{ behaveAs: 'etcd-node' }, { extBehaveAs: 'etcd-node' }] as const)(
-  'marks no call as spared with %j',
+  'the call log does not flag calls that etcd would have failed if the option %j is set explicitly',
   async (options) => {
     await using started = await withLease(options);
     const { cluster, leader, follower } = started;
@@ -95,7 +95,7 @@ it.each([{ behaveAs: 'etcd-node' }, { extBehaveAs: 'etcd-node' }] as const)(
   },
 );
 
-it('does not mark a write as spared if it times out during a leadership transfer', async () => {
+it('a write that times out during a leadership transfer is not flagged as one that only etcd would fail', async () => {
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   cluster.isolate(leader.name);
@@ -111,7 +111,7 @@ it('does not mark a write as spared if it times out during a leadership transfer
   expect(marks(leader)[1]).toEqual([expect.stringMatching(/UNAVAILABLE|DEADLINE/), undefined]);
 });
 
-it('marks a held call as spared, but not a call whose response a fault drops', async () => {
+it('in a failover, the "etcd would have failed" flag is set on a call delayed by hold(), not on one hit by fail()', async () => {
   await using started = await withLease();
   const { cluster, leader, follower } = started;
   follower.fail({ method: 'put', isCarriedOut: true });
@@ -154,7 +154,7 @@ describe('the warning about calls that etcd would have failed', () => {
     [{}, 'range', READ],
     [{ callLogSize: 0 }, 'put', WRITE],
     [{ callLogSize: 0 }, 'leaseKeepAlive', RENEWAL],
-  ])('is emitted once with %j for %s', async (options, method, outcome) => {
+  ])('is emitted once, with the options %j, for %s calls during a leader change', async (options, method, outcome) => {
     const text = `a ${method} call would have ${outcome}`;
     expect(await warningsOf(options, method)).toEqual([expect.stringContaining(text)]);
   });
@@ -163,7 +163,7 @@ describe('the warning about calls that etcd would have failed', () => {
     expect(await warningsOf({ behaveAs }, 'range')).toEqual([]);
   });
 
-  it('is not emitted if there was no such call', async () => {
+  it('is not emitted if the leader does not change during any call', async () => {
     expect(await warningsOf({}, 'range', false)).toEqual([]);
   });
 });

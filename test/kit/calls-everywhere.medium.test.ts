@@ -77,7 +77,7 @@ function collected(read: (keys: string[]) => Promise<void>): string[] {
   return keys;
 }
 
-describe.each(Object.entries(KITS))('%s', (_, start) => {
+describe.each(Object.entries(KITS))('the test kit, used %s,', (_, start) => {
   it.each(Object.entries(CLIENTS))(
     'logs, fails and holds the calls of a %s client',
     async (protocol, open) => {
@@ -152,7 +152,7 @@ describe.each(Object.entries(KITS))('%s', (_, start) => {
     ]);
   });
 
-  it('marks a cancelled lock whose key etcd would leave behind, and logs an expiry', async () => {
+  it('logs that etcd would have kept the key of a cancelled lock call, and logs a lease expiry', async () => {
     await using etcd = await start({ auth: { rootPassword: 'secret' } });
     const login = await gateway(etcd, 'auth/authenticate', { name: 'root', password: 'secret' });
     const { token } = (await login.json()) as { token: string };

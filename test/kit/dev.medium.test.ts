@@ -35,7 +35,7 @@ async function ready(...args: readonly string[]): Promise<{ program: Program; ur
   return { program, url };
 }
 
-it('starts in memory, seeded from a file, and prints changes', async ({ skip }) => {
+it('etcd-node dev starts in memory, seeded from a file, and prints changes', async ({ skip }) => {
   skip(!IS_POSIX);
   await writeFile(join(folder, 'keys.json'), '{"greeting":"hello"}');
   const { program, url } = await ready('--port=0', 'keys.json');
@@ -50,12 +50,12 @@ it('starts in memory, seeded from a file, and prints changes', async ({ skip }) 
   expect([program.log, await readdir(folder)]).toEqual(['', ['keys.json']]);
 });
 
-it('prints the name and version of the package at startup', async () => {
+it('etcd-node dev prints the name and version of the package at startup', async () => {
   const { program } = await ready('--port=0');
   expect(program.output).toContain(`  etcd-node ${PACKAGE_VERSION}, data in memory.`);
 });
 
-it('accepts --seed and server flags', async () => {
+it('etcd-node dev accepts --seed and server flags', async () => {
   await writeFile(join(folder, 'keys.json'), '{"a":"1"}');
   const { url } = await ready('--port=0', '--seed', 'keys.json', '--max-request-bytes', '100');
   await using client = connect(url);
@@ -63,7 +63,7 @@ it('accepts --seed and server flags', async () => {
   await expect(client.put('a', 'x'.repeat(200))).rejects.toThrow('request is too large');
 });
 
-it('warns about flags, and not about the options of the library', async () => {
+it('etcd-node dev warns of settings without effect by their flag names, not their library option names', async () => {
   await mkdir(join(folder, 'default.etcd'));
   const flags = ['--port=0', '--enable-pprof', '--log-rotation-config-json={}'];
   const program = start([process.execPath, resolve('dist/etcd.js'), 'dev', ...flags]);
@@ -75,19 +75,19 @@ it('warns about flags, and not about the options of the library', async () => {
   ]);
 });
 
-it('keeps its data on disk with --data-dir', async () => {
+it('etcd-node dev keeps its data on disk with --data-dir', async () => {
   await ready('--port=0', '--data-dir=data');
   expect(await readdir(join(folder, 'data'))).toContain('member');
 });
 
-it('prints nothing on SIGTERM', async ({ skip }) => {
+it('etcd-node dev prints nothing on SIGTERM', async ({ skip }) => {
   skip(!IS_POSIX);
   const { program } = await ready('--port=0');
   expect(await program.stop('SIGTERM')).toEqual({ code: 0, signal: null });
   expect(program.output + program.log).toMatch(/\/ui\/\n\n$/);
 });
 
-it('fails if an explicit port is in use, and otherwise finds a free one', async () => {
+it('etcd-node dev fails if the --port is in use, and finds a free port without that flag', async () => {
   const { program, url } = await ready('--port=0');
   const { port } = new URL(url);
   const second = start([...ETCD, 'dev', `--port=${port}`]);
@@ -99,7 +99,7 @@ it('fails if an explicit port is in use, and otherwise finds a free one', async 
   for (const each of [program, third.program]) await each.stop();
 });
 
-it('prints its usage', async () => {
+it('etcd-node dev prints its usage and exits with 2 for invalid arguments', async () => {
   for (const wrong of [['--port=x'], ['a', 'b'], ['--seed=a', 'b'], ['--no-such-flag']]) {
     const program = start([...ETCD, 'dev', ...wrong]);
     expect((await program.end()).code).toBe(2);
@@ -109,7 +109,7 @@ it('prints its usage', async () => {
   expect((await program.end()).code).toBe(0);
 });
 
-it('rejects cross-origin requests', async () => {
+it('etcd-node dev rejects cross-origin requests', async () => {
   const { url } = await ready('--port=0');
   const { host } = new URL(url);
   const ask = (path: string, headers: Record<string, string>) =>
@@ -139,7 +139,7 @@ it('rejects cross-origin requests', async () => {
   expect(await ask('/v3/watch', other)).toBe('403');
 });
 
-it('prints the number of omitted changes, and redirects / to the web UI', async () => {
+it('etcd-node dev shortens a long list of changes to "and N more", and redirects / to the web UI', async () => {
   const keys = Array.from({ length: 50 }, (_, i) => [`k${i}`, 'v']);
   await writeFile(join(folder, 'keys.json'), JSON.stringify(Object.fromEntries(keys)));
   const { program, url } = await ready('--port=0', 'keys.json');
@@ -154,13 +154,13 @@ it.each([
   [['--data_dri=x'], '--data-dir'],
   [['--join=x'], '--ext-join'],
   [['--nothing-like-it'], undefined],
-])('suggests a flag for %j', async (args, flag) => {
+])('etcd-node suggests a replacement for an unknown flag only if a similar one exists (arguments: %j)', async (args, flag) => {
   const program = start([...ETCD, ...args]);
   expect(await program.end()).toMatchObject({ code: 2 });
   expect(/Did you mean (.*)\?/.exec(program.log)?.[1]).toBe(flag);
 });
 
-it('starts a member on Unix sockets whose names look like impossible ports', async ({ skip }) => {
+it('a member starts on Unix sockets whose names look like out-of-range port numbers', async ({ skip }) => {
   skip(!IS_POSIX);
   const [client, peer] = ['unix://host:2100310492', 'unix://host:2100410492'];
   const program = start([

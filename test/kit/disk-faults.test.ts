@@ -20,7 +20,7 @@ describe.each([
 ])('a member %s', (_, where) => {
   const options = () => ('dataDir' in where ? { dataDir: join(folder, where.dataDir) } : {});
 
-  it('writes slowly on a slow disk, and reads as before', async () => {
+  it('delays a write by the injected disk delay, and keeps working once the delay is cleared', async () => {
     await using etcd = await startEtcd(options());
     await etcd.client.put('a', '1');
     etcd.disturbDisk({ delay: '60ms' });
@@ -32,7 +32,7 @@ describe.each([
     expect(await etcd.client.get('a')).toBe('3');
   });
 
-  it.each(['ENOSPC', 'EIO'] as const)('stops at its first write after %s', async (error) => {
+  it.each(['ENOSPC', 'EIO'] as const)('stops at its first write after the disk error %s is injected', async (error) => {
     let hasEnded = (_: unknown): void => undefined;
     const ended = new Promise((resolve) => {
       hasEnded = resolve;
@@ -73,7 +73,7 @@ describe('a cluster', () => {
     expect(await back.client.get('a')).toBe('3');
   });
 
-  it('does not wait for one slow disk', async () => {
+  it("commits writes without waiting for one member's slow disk", async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const { name, client } = await cluster.leader();
     const slow = cluster.names.find((other) => other !== name) ?? '';

@@ -64,7 +64,7 @@ it.each([
   [{ extBehaveAs: '3.7' }, 2],
   [{ behaveAs: '3.7', heartbeatInterval: 20, electionTimeout: 200 }, 1],
 ] as const)(
-  'with %j, the election timeout gives a minimum lease TTL of %i s',
+  'with the options %j, the election timeout gives a minimum lease TTL of %i s',
   async (options, ttl) => {
     await using cluster = await startCluster(1, options);
     expect(await leastTtlOf(cluster)).toBe(ttl);

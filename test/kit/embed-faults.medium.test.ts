@@ -19,8 +19,8 @@ async function followerOf(cluster: EtcdCluster) {
   );
 }
 
-describe('between members', () => {
-  it('isolations add up and are cleared one by one', async () => {
+describe('faults between members', () => {
+  it('two members can be isolated at once, and clearing one isolation leaves the other in place', async () => {
     await using cluster = await startCluster(3, MANUAL);
     const [first, second] = [cluster.isolate('m1'), cluster.isolate('m2')];
     await cluster.advance('10s');
@@ -32,7 +32,7 @@ describe('between members', () => {
     expect(await cluster.member('m2').dump()).toEqual({});
   });
 
-  it('a partition stops forwarded lease renewals', async () => {
+  it('a lease renewal at an isolated follower fails', async () => {
     await using cluster = await startCluster(3, SHARED);
     const { client, name } = await followerOf(cluster);
     const { id } = await client.rpc.leaseGrant({ ttl: 60 });
@@ -42,7 +42,7 @@ describe('between members', () => {
     await refused;
   });
 
-  it('misspelt names and fields are refused', async () => {
+  it('the fault methods reject unknown member names and invalid options', async () => {
     await using cluster = await startCluster(1, MANUAL);
     const member = cluster.member('m1');
     for (const inject of [
@@ -81,8 +81,8 @@ describe('between members', () => {
   });
 });
 
-describe('members', () => {
-  it('restart one by one without a quorum, and can be stopped while they wait', async () => {
+describe('the members of an embedded cluster', () => {
+  it('can be restarted or stopped one by one while the cluster has no quorum', async () => {
     await using cluster = await startCluster(3, MANUAL);
     await cluster.client.put('a', '1');
     for (const name of cluster.names) await cluster.crash(name);
@@ -93,7 +93,7 @@ describe('members', () => {
     expect(await first.client.get('a')).toBe('1');
   });
 
-  it('are added and removed, and clients follow', async () => {
+  it('can be added and removed, and existing clients switch to the new members', async () => {
     await using cluster = await startCluster(1, { ...MANUAL, seed: { a: '1' } });
     const link = await cluster.link();
     await cluster.addMember({ isLearner: true });
@@ -113,7 +113,7 @@ describe('the client of a link', () => {
     ['a member', () => startEtcd({ tls: true, auth: true })],
     ['a cluster', () => startCluster(3, MANUAL)],
     ['a thread', () => built().startEtcdInThread()],
-  ])('to %s stays behind it after syncing its endpoints', async (_, start) => {
+  ])('to %s keeps connecting through that link after syncEndpoints()', async (_, start) => {
     await using system = await start();
     await using link = await system.link();
     await link.client.syncEndpoints();
@@ -125,8 +125,8 @@ describe('the client of a link', () => {
   });
 });
 
-describe('an open stream', () => {
-  it.each([false, true])('fails (isCarriedOut: %s)', async (isCarriedOut) => {
+describe('an open watch stream', () => {
+  it.each([false, true])('fails with the error code that fail() injects (isCarriedOut: %s)', async (isCarriedOut) => {
     await using etcd = await startEtcd();
     const watcher = etcd.client.watch('a');
     await watcher.ready();
@@ -138,8 +138,8 @@ describe('an open stream', () => {
   });
 });
 
-describe('manual time', () => {
-  it('aborts the signal of an expired lease at once, even if the client is cut off', async () => {
+describe('in manual time', () => {
+  it('advance() aborts the signal of an expired lease at once, even if the client is cut off', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();
     const leader = await link.client.campaign('e', 'a', { ttl: 60 });
@@ -149,7 +149,7 @@ describe('manual time', () => {
     expect([leader.signal.aborted, long.signal.aborted]).toEqual([true, false]);
   });
 
-  it('keeps the lock of a healthy client for an hour, and not that of a paused one', async () => {
+  it('a healthy client keeps its lock through a one-hour advance, and a paused client loses its lock', async () => {
     await using etcd = await startEtcd(SHARED);
     const link = await etcd.link();
     const healthy = await etcd.client.lock('healthy', { ttl: 60 });
@@ -162,7 +162,7 @@ describe('manual time', () => {
     expect(frozen.signal.aborted).toBe(true);
   });
 
-  it('keeps a lease through a failover, with TLS, expiring tokens and latency', async () => {
+  it('a client keeps a lease through a failover, with TLS, expiring tokens and latency', async () => {
     await using cluster = await startCluster(3, {
       ...SHARED,
       tls: true,
@@ -179,7 +179,7 @@ describe('manual time', () => {
     expect(await cluster.member('m2').dump()).toEqual({ a: '1' });
   });
 
-  it('adds up concurrent advances, and stands still for dump and fork', async () => {
+  it('concurrent advance() calls add up, and dump() and fork() do not move the clock', async () => {
     await using etcd = await startEtcd(MANUAL);
     const { id } = await etcd.client.rpc.leaseGrant({ ttl: 60 });
     await Promise.all([etcd.advance('10s'), etcd.advance('10s')]);

@@ -7,7 +7,7 @@ it.each([
   ['real', 'etcd-node'],
   ['manual', 'etcd-node'],
   ['manual', '3.7'],
-] as const)('joins in %s time as %s, and serves as a voter', async (time, behaveAs) => {
+] as const)('a member joins with extJoin and serves reads and writes (time: %s, behaveAs: %s)', async (time, behaveAs) => {
   await using initialMember = await startEtcd({ name: 'founder', time, behaveAs });
   await initialMember.client.put('key', 'value');
   await using member = await startEtcd({
@@ -21,7 +21,7 @@ it.each([
   expect(await initialMember.client.get('reply')).not.toBeNull();
 });
 
-it("joins in manual time, although the leader's first append came too early", async () => {
+it("a member joins in manual time even if the leader's first append arrives before the MemberAdd response", async () => {
   await using initialMember = await startEtcd({ name: 'founder', time: 'manual' });
   const link = await initialMember.link();
   // The response to the addition is late, and the append is not.

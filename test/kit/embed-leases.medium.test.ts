@@ -25,7 +25,7 @@ it.each([
   ['a store without a call log', () => startEtcd({ callLogSize: 0 })],
   ['a thread', () => built.startEtcdInThread()],
   ['a cluster', () => startCluster(3, MANUAL)],
-])('expires only the leases of the link that is cut off, on %s', async (_, start) => {
+])('expireLeases() expires only the leases of the disconnected client, on %s', async (_, start) => {
   await using etcd = await start();
   const [frozen, healthy] = [await etcd.link(), await etcd.link()];
   const lost = [await register(frozen.client, 'long'), await register(frozen.client, 'short', 300)];
@@ -44,7 +44,7 @@ it.each([
   ]);
 });
 
-it('expires the lease of a cut-off etcd3 client, and keeps that of a healthy one', async () => {
+it('expireLeases() expires the lease of a cut-off etcd3 client, and keeps that of a healthy one', async () => {
   await using etcd = await startEtcd();
   const link = await etcd.link();
   for (const [key, { clientUrls }] of Object.entries({ frozen: link, healthy: etcd })) {
@@ -63,7 +63,7 @@ it('expires the lease of a cut-off etcd3 client, and keeps that of a healthy one
   expect(fault.hits).toBeGreaterThan(hits);
 });
 
-it('notifies a paused client of the expiry when it resumes, and does not advance time', async () => {
+it('expireLeases() does not advance time, and a paused client learns of the expiry when it resumes', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
   const [lease, other] = [await register(link.client, 'a'), await register(etcd.client, 'b')];
@@ -80,7 +80,7 @@ it('notifies a paused client of the expiry when it resumes, and does not advance
   ]);
 });
 
-it('attributes a lease to the client that last renewed it, also across a restart', async () => {
+it('expireLeases() attributes a lease to the client that last renewed it, even after a member restart', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
   const { id } = await register(etcd.client, 'a');
@@ -90,7 +90,7 @@ it('attributes a lease to the client that last renewed it, also across a restart
   expect(await link.expireLeases()).toEqual([{ id: String(id), keys: ['a'] }]);
 });
 
-it('remembers a lease while thousands of others come and go', async () => {
+it('expireLeases() finds all live leases of a client after hundreds of its other leases have expired', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
   const grants = (count: number, ttl: number) =>
@@ -170,7 +170,7 @@ describe('expireLeases() fails, and expires nothing,', () => {
   });
 });
 
-it('works over the control API, for a client of the JSON gateway', async () => {
+it('expireLeases() works over the control API, for a client of the JSON gateway', async () => {
   await using control = await startControl();
   const { post, send, close } = controlCaller(control);
   const store = await post('/stores');

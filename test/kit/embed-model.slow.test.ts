@@ -8,6 +8,6 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const OPS = Number(process.env['OPS'] ?? 20);
 
 it.each(COMBINATIONS)(
-  'random operations match a model: $shape, $storage, tls $tls, auth $auth',
+  'random test kit operations agree with a reference model ($shape, $storage, tls: $tls, auth: $auth)',
   (combination) => runKitModel(combination, 100 * SEED + COMBINATIONS.indexOf(combination), OPS),
 );

@@ -24,7 +24,7 @@ async function expectWritesAfter(clients: readonly api.EtcdClient[], operation: 
   expect(await clients[0]?.get('a')).toBe('after');
 }
 
-describe('a store', () => {
+describe('an embedded store', () => {
   it.each([
     ['in memory', () => startEtcd()],
     ['in manual time', () => startEtcd({ ...MANUAL, clientTime: 'manual' })],
@@ -65,7 +65,7 @@ describe('a store', () => {
     await expect(etcd.restart()).rejects.toThrow('is closed');
   });
 
-  it('restarts after a disk error, once that is healed', async () => {
+  it('restarts after an injected disk error is cleared', async () => {
     await using etcd = await startEtcd({ seed: { a: '1' } });
     etcd.disturbDisk({ error: 'ENOSPC' });
     await expect(etcd.client.put('b', '2')).rejects.toThrow();
@@ -76,7 +76,7 @@ describe('a store', () => {
     expect(await etcd.dump()).toEqual({ a: '1', c: '3' });
   });
 
-  it('that was forked from a cluster survives a crash, and still resets', async () => {
+  it('that was forked from a cluster keeps its data after a crash, and reset() restores the forked state', async () => {
     await using cluster = await startCluster(3, { ...MANUAL, seed: { a: '1' } });
     await using fork = await (await cluster.leader()).fork();
     await fork.client.put('b', '2');
@@ -93,7 +93,7 @@ describe('a store', () => {
 });
 
 describe('a cluster', () => {
-  it('reads its keys through an election, and not without a quorum', async () => {
+  it('serves dump(), diff() and history() across leader changes, and rejects dump() without a quorum', async () => {
     await using cluster = await startCluster(3, { ...MANUAL, seed: { a: '1' } });
     const { name } = await cluster.leader();
     cluster.isolate(name);
@@ -107,7 +107,7 @@ describe('a cluster', () => {
     await expect(cluster.dump()).rejects.toThrow('dump() needs a quorum');
   });
 
-  it('has members that restart like a store, unless they were removed', async () => {
+  it('lets each member be restarted, unless the member was removed', async () => {
     await using cluster = await startCluster(3, MANUAL);
     const member = cluster.member('m2');
     await expectWritesAfter([member.client], () => member.crash().then(() => member.restart()));
@@ -125,7 +125,7 @@ describe('a cluster', () => {
   });
 });
 
-describe('the next write works', () => {
+describe("a client's next write succeeds", () => {
   it('after the only member has crashed and restarted, for any client', async () => {
     await using cluster = await startCluster(1);
     await using outsider = connect(cluster.clientUrls);
@@ -152,7 +152,7 @@ describe('the next write works', () => {
   );
 
   it.each(['stop', 'restart', 'removeMember'] as const)(
-    "on a follower after %s of the leader, even with etcd's errors",
+    "on a follower after %s of the leader, even when emulating etcd's errors",
     async (operation) => {
       await using cluster = await startCluster(3, { ...MANUAL, behaveAs: '3.7' });
       const { name } = await cluster.leader();
@@ -172,7 +172,7 @@ describe('the next write works', () => {
     await expectWritesAfter([remote.client], async () => (await remote[name]()).clear());
   });
 
-  it.each(['blackHole', 'pause'] as const)('after a %s has hidden a restart', async (name) => {
+  it.each(['blackHole', 'pause'] as const)("after the member restarted while %s() blocked the client's connection", async (name) => {
     await using etcd = await startEtcd();
     const link = await etcd.link();
     await link.client.put('a', '1');
@@ -216,8 +216,8 @@ describe('the next write works', () => {
   });
 });
 
-describe('an injected fault still causes an error', () => {
-  it('for a write in flight during a crash or a cut', async () => {
+describe('a write fails with an unknown outcome', () => {
+  it('if it is in flight when the member crashes or the connection is cut', async () => {
     await using etcd = await startEtcd();
     const link = await etcd.link();
     for (const outage of [
@@ -234,7 +234,7 @@ describe('an injected fault still causes an error', () => {
     }
   });
 
-  it('for a client whose link hides the restart', async () => {
+  it("if the member restarted while the client's connection was silently dropping traffic", async () => {
     await using etcd = await startEtcd();
     const link = await etcd.link();
     await link.client.put('a', '1');

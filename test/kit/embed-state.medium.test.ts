@@ -16,8 +16,8 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dataDir, { recursive: true }));
 
-describe('the state of a store', () => {
-  it('follows call order when operations are not awaited', async () => {
+describe('an embedded store', () => {
+  it('runs fork(), reset() and close() in call order when they are not awaited', async () => {
     await using etcd = await startEtcd({ seed: { a: '1' } });
     await etcd.client.put('a', '2');
     const [before, , after] = await Promise.all([etcd.fork(), etcd.reset(), etcd.fork()]);
@@ -26,7 +26,7 @@ describe('the state of a store', () => {
     await expect(fetch(`${before.clientUrls[0]}/version`)).rejects.toThrow();
   });
 
-  it('is read without credentials and without using up a fault', async () => {
+  it('serves dump(), diff() and history() without credentials and without triggering an injected fault', async () => {
     await using etcd = await startEtcd({ seed: { a: Buffer.from([255]) }, auth: true });
     await etcd.client.auth.changePassword('root', 'other');
     const fault = etcd.fail();
@@ -40,14 +40,14 @@ describe('the state of a store', () => {
     expect(fault.hits).toBe(0);
   });
 
-  it('of a fork lists only the fork as a member', async () => {
+  it('that is forked from a cluster member lists only itself as a member', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     await using fork = await cluster.member('m2').fork();
     const { peerUrls, clientUrls } = fork;
     expect(await fork.client.cluster.members()).toMatchObject([{ peerUrls, clientUrls }]);
   });
 
-  it.each([1, 3])('on disk is neither seeded again nor reset (%i)', async (size) => {
+  it.each([1, 3])('that reopens existing data on disk ignores the seed and rejects reset() (members: %i)', async (size) => {
     const options = { dataDir, seed: { a: 'seed' }, auth: true };
     const start = () => (size === 1 ? startEtcd(options) : startCluster(size, options));
     {
@@ -59,7 +59,7 @@ describe('the state of a store', () => {
     expect(await second.client.get('a')).toBe('written');
   });
 
-  it.each([true, false])('includes the v2 store (memory: %s)', async (memory) => {
+  it.each([true, false])('includes v2 keys in fork() and reset() (memory: %s)', async (memory) => {
     await using etcd = await startEtcd({ enableV2: true, memory, dataDir });
     const url = ({ clientUrls }: typeof etcd) => `${clientUrls[0]}/v2/keys/a`;
     expect((await fetch(`${url(etcd)}?value=1`, { method: 'PUT' })).status).toBe(201);
@@ -76,7 +76,7 @@ describe('the state of a store', () => {
     await expect(startCluster(2, { dataDir })).rejects.toThrow('has no members.json');
   });
 
-  it('keeps no part of a seed that failed', async () => {
+  it('whose seeding failed is seeded in full at the next start', async () => {
     const options = {
       dataDir,
       walDir: join(dataDir, 'log'),
@@ -115,8 +115,8 @@ describe('credentials', () => {
   });
 });
 
-describe('programs for earlier versions', () => {
-  it('can still call etcd.services', async () => {
+describe('code written for earlier releases', () => {
+  it('can call the lease, auth and maintenance services through etcd.services', async () => {
     await using etcd = await startEtcd({ logger: 'zap' });
     const { lease, auth, maintenance, watch } = etcd.services;
     const { id } = await lease.grant({ id: 7n as LeaseId, ttl: 60 });
@@ -126,7 +126,7 @@ describe('programs for earlier versions', () => {
     expect([watch.streamCount, watch.methods.length]).toEqual([0, 1]);
   });
 
-  it('find their directories, also after chdir, and are warned about an ignored one', async () => {
+  it('keeps its relative dataDir after chdir, and gets one warning if default.etcd is ignored', async () => {
     const script = `
       import { startCluster, startEtcd } from '${new URL('../../dist/index.mjs', import.meta.url)}';
       for (const options of [{ memory: false }, { memory: true, dataDir: 'unused' }, {}, {}]) {

@@ -124,7 +124,7 @@ describe('a member in memory', () => {
 });
 
 describe('a test with fake timers', () => {
-  it.each([undefined, 'dataDir'])('does not block the member (%s)', async (where) => {
+  it.each([undefined, 'dataDir'])('can write to and read from an embedded member (storage option: %s)', async (where) => {
     vi.useFakeTimers();
     try {
       const options = where === undefined ? {} : { dataDir: join(folder, 'fake-timers') };
@@ -215,7 +215,7 @@ describe('options', () => {
     [{ keepAlive: 'yes' }, /^option keepAlive must be a boolean, not a string$/],
     [{ maxRequestBytes: 0 }, /^--max-request-bytes is too small for the member to publish/],
     [{ onFatal: 5 }, /^option onFatal must be a function, not a number$/],
-  ])('%j is rejected with a message that explains the mistake', async (options, message) => {
+  ])('the invalid options %j are rejected with a message that explains the mistake', async (options, message) => {
     // As a program without types would call it.
     const error: unknown = await startEtcd(options as EtcdOptions).catch((reason) => reason);
     expect(error).toBeInstanceOf(ValueError);

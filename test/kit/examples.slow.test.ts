@@ -30,7 +30,7 @@ function ledBy(name: string, example: string): string {
   return `${source}\n${makeLeader}`;
 }
 
-it('finds the examples, among them the tests of examples/embedded', () => {
+it('the scan of the docs finds more than eight examples, including the test file of examples/embedded', () => {
   expect(examples.length).toBeGreaterThan(8);
   expect(examples.map(({ text }) => text)).toContain(read('examples/embedded/registry.test.js'));
 });
@@ -40,7 +40,7 @@ describe.each(examples)('example %# in $page', ({ page, text, printed }) => {
   const isTest = /^(test|clusterTest)\(/m.test(text);
   // Each leader is tried under another runner.
   it.each(RUNNERS.map((runner, i) => [`m${i + 1}`, isTest ? runner : 'node-test']))(
-    'passes with %s under %s',
+    'passes with %s as the leader under the runner %s',
     { tags },
     async (name, runner) => {
       const files = { 'a.test.js': ledBy(name, text), 'registry.js': registry };
@@ -56,7 +56,7 @@ it.each([
   [JEST, 'jest'],
   [VITEST, 'vi'],
 ])(
-  "runs etcd3 with the tutorial's fake timers under %s",
+  "the example's etcd3 tests pass with the tutorial's fake timer settings under %s",
   { tags: 'ci-long' },
   async (runner, object) => {
     const cure = read('docs/tutorials/test-a-service.md').match(

@@ -140,22 +140,22 @@ for (const { runner, own, tags } of CASES) {
       result = await resultOf(runner, source);
     }, TIMEOUT_MS);
 
-    it('passes the correct tests, and fails the others', () => {
+    it('a sample suite that uses the fixtures passes its valid tests and fails its deliberately broken ones', () => {
       expect(result.failed.sort(), result.output).toEqual(source.match(/bad: [^']+/g)?.sort());
       expect(result.passed.sort()).toEqual(source.match(/ok: [^']+/g)?.sort());
     });
 
-    it.each(['misspelt', 'unhit', 'hangs'])('points to the line of the test "%s"', (name) => {
+    it.each(['misspelt', 'unhit', 'hangs'])('the failure output gives the source line of the broken sample test "%s"', (name) => {
       const line = source.split('\n').findIndex((text) => text.includes(`bad: ${name}`)) + 1;
       expect(result.output).toContain(`a.test.js:${line}:`);
       expect(result.output).not.toContain('test at node_modules');
     });
 
-    it('logs no slow-disk warning when time advances', () => {
+    it('the etcd fixture logs no slow-disk warning when time advances', () => {
       expect(result.output).not.toContain('slow disk');
     });
 
-    it("prints a failed assertion right after the test's call log", () => {
+    it("the failure output shows the failed assertion right after the test's call log", () => {
       expect(result.output).toMatch(
         /range "missing": OK.*\nThe test "bad: asserts" failed: the key is missing/,
       );
@@ -163,7 +163,7 @@ for (const { runner, own, tags } of CASES) {
   });
 }
 
-it('rejects etcd options after the test name on Vitest 3, and accepts etcdOptions', {
+it('the test() wrapper rejects etcd options after the test name on Vitest 3, and accepts etcdOptions', {
   tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {

@@ -28,7 +28,7 @@ describe('fail()', () => {
     ['UNAVAILABLE', 14, 503],
     ['DEADLINE_EXCEEDED', 4, 504],
     ['UNAUTHENTICATED', 16, 401],
-  ] as const)('refuses a call with %s', async (name, code, status) => {
+  ] as const)('rejects a gateway call with the injected code %s and the matching HTTP status', async (name, code, status) => {
     await using etcd = await startEtcd(MANUAL);
     const fault = etcd.fail({ method: 'put', code: name, message: 'no' });
     const response = await gatewayPut(etcd, 'a');
@@ -40,7 +40,7 @@ describe('fail()', () => {
     expect([fault.hits, await etcd.dump()]).toEqual([1, { b: '1' }]);
   });
 
-  it('loses the response to a call that was executed', async () => {
+  it('with isCarriedOut applies a gateway write but responds with HTTP 503', async () => {
     await using etcd = await startEtcd(MANUAL);
     const fault = etcd.fail({ isCarriedOut: true });
     expect((await gatewayPut(etcd, 'a')).status).toBe(503);
@@ -50,7 +50,7 @@ describe('fail()', () => {
   it.each([
     [false, {}],
     [true, { a: '1' }],
-  ])('fails a lease renewal, with isCarriedOut: %s', async (isCarriedOut, keys) => {
+  ])('makes a gateway lease renewal respond with HTTP 503 (isCarriedOut: %s)', async (isCarriedOut, keys) => {
     await using etcd = await startEtcd(MANUAL);
     await post(etcd, 'lease/grant', { ID: 7, TTL: 10 });
     await gatewayPut(etcd, 'a', { lease: 7 });
@@ -69,7 +69,7 @@ describe('fail()', () => {
     expect([(await post(etcd, 'watch', WATCH)).status, fault.hits]).toEqual([503, 2]);
   });
 
-  it('loses an event', async () => {
+  it('with isCarriedOut sends a gateway watch an error instead of its next event', async () => {
     await using etcd = await startEtcd(MANUAL);
     const next = await watch(etcd);
     const fault = etcd.fail({ method: 'watch', isCarriedOut: true });
@@ -81,7 +81,7 @@ describe('fail()', () => {
 it.each([
   ['a slow disk', (etcd: Etcd) => etcd.disturbDisk({ delay: '1h' })],
   ['a pause', (etcd: Etcd) => etcd.pause()],
-])('%s holds a write', async (_, inject) => {
+])('%s blocks a gateway write until the fault is cleared', async (_, inject) => {
   await using etcd = await startEtcd(MANUAL);
   const fault = inject(etcd);
   const put = tracked(gatewayPut(etcd, 'a'));
@@ -92,7 +92,7 @@ it.each([
   expect((await put.promise).status).toBe(200);
 });
 
-it('a pause also holds /version, /health and the v2 API', async () => {
+it('a paused member does not respond on /version, /health or the v2 API until it resumes', async () => {
   await using etcd = await startEtcd({ ...MANUAL, enableV2: true });
   await using other = await startEtcd(MANUAL);
   const fault = etcd.pause();
@@ -105,7 +105,7 @@ it('a pause also holds /version, /health and the v2 API', async () => {
   for (const { promise } of held) expect((await promise).status).toBe(200);
 });
 
-it.each(['ENOSPC', 'EIO'] as const)('%s is not acknowledged', async (error) => {
+it.each(['ENOSPC', 'EIO'] as const)('a gateway write is not acknowledged if the disk fails with %s', async (error) => {
   await using etcd = await startEtcd(MANUAL);
   const fault = etcd.disturbDisk({ error });
   const response = await gatewayPut(etcd, 'a').catch(() => null);
@@ -113,7 +113,7 @@ it.each(['ENOSPC', 'EIO'] as const)('%s is not acknowledged', async (error) => {
   expect(fault.hits).toBeGreaterThan(0);
 });
 
-describe('a link', () => {
+describe('a client link', () => {
   it('with isAdvertised shows its own URLs in the member list, only to its clients', async () => {
     await using cluster = await startCluster(2, MANUAL);
     const [plain, link] = [await cluster.link(), await cluster.link({ isAdvertised: true })];
@@ -129,7 +129,7 @@ describe('a link', () => {
     }
   });
 
-  it('is cut', async () => {
+  it('fails open gateway watches and new writes after cut()', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();
     const next = await watch(link);
@@ -140,7 +140,7 @@ describe('a link', () => {
     expect(await etcd.dump()).toEqual({});
   });
 
-  it.each(['blackHole', 'delay'] as const)('holds a request with %s', async (kind) => {
+  it.each(['blackHole', 'delay'] as const)('blocks a gateway write after %s() until the fault is cleared', async (kind) => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();
     const fault = link[kind]('1h');
@@ -154,7 +154,7 @@ describe('a link', () => {
 });
 
 describe('in a cluster', () => {
-  it.each(['partition', 'disturb'])('%s leaves a member without a leader', async (kind) => {
+  it.each(['partition', 'disturb'])('a member that %s() cuts off responds "no leader" to a gateway read that requires a leader', async (kind) => {
     await using cluster = await startCluster(2, MANUAL);
     const fault =
       kind === 'disturb' ? cluster.disturb('m1', 'm2', { loss: 1 }) : cluster.partition();
@@ -165,7 +165,7 @@ describe('in a cluster', () => {
     expect(fault.hits).toBeGreaterThan(0);
   });
 
-  it.each(['isolate', 'crash', 'stop'] as const)('%s ends watches and calls', async (kind) => {
+  it.each(['isolate', 'crash', 'stop'] as const)('%s() on a member fails its open gateway watches and new writes', async (kind) => {
     await using cluster = await startCluster(2, MANUAL);
     const member = cluster.member('m1');
     const next = (await watch(member))().catch(() => 'error');

@@ -10,7 +10,7 @@ function goPackage(cwd: string, ...words: string[]) {
   return spawnSync(process.execPath, args, { cwd, encoding: 'utf8', timeout: 20_000 });
 }
 
-it('copies the package, and replaces its own copy', async () => {
+it('the go-package command copies the Go test helper into a module, and overwrites an earlier copy', async () => {
   const module = await pageDirectory();
   const path = join(module, 'internal/etcdtest/etcdtest.go');
   expect(goPackage(module).status).toBe(0);
@@ -21,7 +21,7 @@ it('copies the package, and replaces its own copy', async () => {
   expect(readFileSync(path, 'utf8')).toBe(copy);
 });
 
-it("keeps a file of the user's, and refuses a second directory", async () => {
+it("the go-package command refuses to overwrite a user's file, and rejects a second directory argument", async () => {
   const module = await pageDirectory();
   writeFileSync(join(module, 'etcdtest.go'), 'package mine');
   const stderr = expect.stringContaining('was not written by this command');

@@ -24,7 +24,7 @@ function manualSleep(): (seconds: number) => unknown[] {
 
 const WARNING = [expect.stringContaining('TTL of 5 s'), { code: 'ETCD_NODE_UNRENEWED_LEASE' }];
 
-it('warns once per reset of a lease that would have expired in real time', async () => {
+it('in manual time, the kit warns once until the next reset() if a lease would have expired in real time', async () => {
   const sleep = manualSleep();
   await using etcd = await startEtcd({ time: 'manual' });
   for (const ttl of [6, 5]) await etcd.client.rpc.leaseGrant({ ttl });
@@ -37,7 +37,7 @@ it('warns once per reset of a lease that would have expired in real time', async
   expect(sleep(6)).toEqual([WARNING, WARNING]);
 });
 
-it('does not warn if the lease is renewed at any member or revoked, or time advances', async () => {
+it('no idle-lease warning is emitted if the lease is renewed at any member or revoked, or time advances', async () => {
   const sleep = manualSleep();
   await using cluster = await startCluster(3, { time: 'manual' });
   const { id } = await cluster.client.rpc.leaseGrant({ ttl: 5 });
@@ -54,7 +54,7 @@ it('does not warn if the lease is renewed at any member or revoked, or time adva
   expect(sleep(60)).toEqual([]);
 });
 
-it('does not warn in real time, or while the member is stopped', async () => {
+it('no idle-lease warning is emitted in real time, or while the member is stopped', async () => {
   const sleep = manualSleep();
   await using real = await startEtcd();
   await using stopped = await startEtcd({ time: 'manual' });
@@ -63,7 +63,7 @@ it('does not warn in real time, or while the member is stopped', async () => {
   expect(sleep(60)).toEqual([]);
 });
 
-it('ignores a lease that an earlier test has left, until it is used again', async () => {
+it('a lease left by an earlier test causes no idle-lease warning until it is renewed again', async () => {
   const sleep = manualSleep();
   await using etcd = (await startEtcd({ time: 'manual' })) as EmbeddedEtcd;
   etcd.beginTest();
@@ -77,7 +77,7 @@ it('ignores a lease that an earlier test has left, until it is used again', asyn
   expect(sleep(6)).toEqual([WARNING]);
 });
 
-it('warns of an idle lease of a parallel test, or one that was granted outside any test', async () => {
+it('the kit warns of an unrenewed lease that was granted in a parallel test or outside any test', async () => {
   const sleep = manualSleep();
   await using etcd = (await startEtcd({ time: 'manual' })) as EmbeddedEtcd;
   etcd.beginTest();

@@ -16,7 +16,7 @@ it.each([
   ['the leader and a follower', 1, true],
   ['all three voters', 2, true],
 ])(
-  'replaces %s in one change, and serves after the old members stop',
+  'one membership change replaces %s, and the cluster serves after the old members stop',
   async (_name, followerCount, withLeader) => {
     await using cluster = await startCluster(3, SETTINGS);
     const leader = await cluster.leader();

@@ -61,10 +61,10 @@ const OUTCOMES: Record<string, (roles: Roles, key: string) => Promise<boolean>> 
   },
 };
 
-describe.each(['real', 'manual'] as const)('in %s time', { timeout: 120_000 }, (time) => {
+describe.each(['real', 'manual'] as const)('with behaveAs 3.7 in %s time', { timeout: 120_000 }, (time) => {
   const options = { behaveAs: '3.7', time, orderSeed: 1 } as const;
 
-  it.each(Object.entries(OUTCOMES))('sometimes %s', async (_, round) => {
+  it.each(Object.entries(OUTCOMES))('replication lag sometimes means that %s', async (_, round) => {
     await using cluster = await startCluster(3, options);
     const roles = await rolesOf(cluster);
     let seen = 0;
@@ -96,7 +96,7 @@ describe.each(['real', 'manual'] as const)('in %s time', { timeout: 120_000 }, (
   });
 });
 
-it('no member lags after an advance', async () => {
+it('no member lags behind the leader after advance()', async () => {
   await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', orderSeed: 1 });
   for (let i = 0; i < 15; i++) {
     await cluster.client.put(`k${i}`, '');
@@ -106,7 +106,7 @@ it('no member lags after an advance', async () => {
   }
 });
 
-it("a test's very first read can be stale, although it has to connect", async () => {
+it("with behaveAs 3.7, a client's first serializable read at a follower can be stale", async () => {
   let stale = 0;
   for (let orderSeed = 0; orderSeed < 200 && stale < 2; orderSeed++) {
     await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', orderSeed });

@@ -22,7 +22,7 @@ function delayWrites(): void {
 }
 
 it.each(['etcd-node', '3.7'] as const)(
-  'as %s, advance waits for messages between members',
+  'advance() waits for delayed peer messages, so they cause no extra election (behaveAs: %s)',
   async (behaveAs) => {
     await using cluster = await startCluster(3, { behaveAs, time: 'manual' });
     const lease = await cluster.client.lease(30, { keepAlive: false });

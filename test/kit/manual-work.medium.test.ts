@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import { op, startCluster } from '../../src/index.ts';
 
-describe.each(['etcd-node', '3.7'] as const)('as %s, without an advance', (behaveAs) => {
+describe.each(['etcd-node', '3.7'] as const)('with behaveAs %s and a manual clock that never advances', (behaveAs) => {
   it.each([1, 3])(
     'a cluster of %i compacts, defragments, hashes and sends a snapshot',
     async (size) => {

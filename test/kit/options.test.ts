@@ -56,7 +56,7 @@ it.each<[EtcdOptions, string]>([
     { logRotationConfigJson: '{}' },
     'logRotationConfigJson has no effect without enableLogRotation',
   ],
-])('warns once about %j', async (options, text) => {
+])('startEtcd() warns only once that an option has no effect (options: %j)', async (options, text) => {
   const warned = warnings();
   for (const _ of [1, 2]) await (await startEtcd({ ...options, memory: true })).close();
   expect(warned()).toBe(`option ${text}`);
@@ -69,14 +69,14 @@ describe('the log options', () => {
     [{}, /"level":"info"/, /"level":"debug"/],
     [{ logLevel: 'warn', unsafeNoFsync: true }, /"level":"warn"/, /"level":"info"/],
     [{ logFormat: 'console' }, /\tinfo\t/, /"level"/],
-  ])('write to logOutputs with %j', async (options, present, absent) => {
+  ])('set the level and format of the lines in the logOutputs file (options: %j)', async (options, present, absent) => {
     const file = newFile();
     await (await startEtcd({ ...options, logOutputs: [file] })).close();
     expect(readFileSync(file, 'utf8')).toMatch(present);
     expect(readFileSync(file, 'utf8')).not.toMatch(absent);
   });
 
-  it('rotate the file', async () => {
+  it('rotate the log file when it reaches its maximum size', async () => {
     const file = newFile();
     writeFileSync(file, '\n'.repeat(2 ** 20 - 10));
     const rotation = { enableLogRotation: true, logRotationConfigJson: '{"maxsize":1}' };
@@ -89,7 +89,7 @@ describe('the log options', () => {
   });
 
   it.each([{}, { logOutputs: ['/dev/null'] }])(
-    'keep the lines of members with %j',
+    "make members' log lines available in serverLog() if keepLog is set (other options: %j)",
     async (more) => {
       await using cluster = await startCluster(2, { ...more, time: 'manual', keepLog: true });
       expect(cluster.serverLog().lines).toContainEqual(
@@ -110,7 +110,7 @@ describe('a duration as text', () => {
   });
 
   test.extend({ etcdOptions: { time: 'manual', auth: true, authTokenTtl: '1h' } })(
-    'takes effect',
+    'sets authTokenTtl, so that "1h" expires a token after one idle hour',
     async ({ etcd, client }) => {
       const refusedAfter = async (idle: string): Promise<number> => {
         await client.get('a');
@@ -126,7 +126,7 @@ describe('a duration as text', () => {
     [{ extScrubInterval: '1d' }, "option extScrubInterval needs a duration such as '30s'"],
     [{ electionTimeout: '-1s' }, "option electionTimeout needs a duration such as '30s'"],
     [{ authTokenTtl: '1.5s' }, 'option authTokenTtl must be a whole number of seconds, not 1.5s'],
-  ])('is refused as %j', async (options, text) => {
+  ])('is rejected with an explanation if it is invalid, as in %j', async (options, text) => {
     await expect(startEtcd(options)).rejects.toThrow(text);
     await expect(startCluster(1, options)).rejects.toThrow(text);
   });

@@ -98,7 +98,7 @@ async function firstToExpire(etcd: Etcd, prefix: string, ttls: number[], duratio
   return Object.keys(await etcd.diff(revision, revision + 1))[0]?.at(-1);
 }
 
-describe.each(['etcd-node', '3.7'] as const)('as %s', (behaveAs) => {
+describe.each(['etcd-node', '3.7'] as const)('with behaveAs %s', (behaveAs) => {
   const options = { ...AS_ETCD, behaveAs, time: 'manual' } as const;
   const isEtcd = behaveAs === '3.7';
 
@@ -112,7 +112,7 @@ describe.each(['etcd-node', '3.7'] as const)('as %s', (behaveAs) => {
   );
 });
 
-describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
+describe.each(['real', 'manual'] as const)('with behaveAs 3.7 in %s time', (time) => {
   const options = { ...AS_ETCD, time };
 
   it('a watch from a past revision can get old and new events in one response', async () => {
@@ -142,7 +142,7 @@ describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
     expect(compacted).toBeDefined();
   });
 
-  it('current watches get one whole revision per response, in order across the stream', async () => {
+  it('synced watches get one whole revision per response, in revision order across their stream', async () => {
     await using etcd = await startEtcd(options);
     const next = await watch(etcd, 'a', { range_end: btoa('c') }, { range_end: btoa('d') });
     const write = () => etcd.client.txn().do(op.put('a', ''), op.put('b', '')).commit();
@@ -151,7 +151,7 @@ describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
     expect(await batchesOf(next, 200)).toEqual(expected);
   });
 
-  it('a burst makes a watch fall behind, and loses nothing', async () => {
+  it('a watch receives every event of a burst of 200 writes in order', async () => {
     await using etcd = await startEtcd(options);
     const next = await watch(etcd, 'k', {});
     const hold = etcd.hold({ method: 'put', times: 200 });
@@ -167,7 +167,7 @@ describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
     if (time === 'manual') expect(batches.length).toBe(130);
   });
 
-  it("a follower's serializable read can be stale, but no linearizable one", async () => {
+  it("a follower's serializable reads can be stale, but its linearizable reads never are", async () => {
     await using cluster = await startCluster(3, options);
     const leader = await cluster.leader();
     const { client } = cluster.member(cluster.names.find((name) => name !== leader.name) ?? '');
@@ -192,7 +192,7 @@ describe.each(['real', 'manual'] as const)('as 3.7 in %s time', (time) => {
   });
 });
 
-it('a lease expires within half a second after its TTL, and before longer ones', async () => {
+it('a lease expires within half a second after its TTL, and before leases with longer TTLs', async () => {
   for (const orderSeed of upTo(8)) {
     await using etcd = await startEtcd({ ...AS_ETCD, orderSeed, time: 'manual' });
     await etcd.client.put('k', '', { lease: (await etcd.client.rpc.leaseGrant({ ttl: 5 })).id });
@@ -218,7 +218,7 @@ it('A54: the gateway sends a message and its newline in one chunk', async () => 
   expect(String(chunk)).toMatch(/^\{.{4000,}\}\n$/);
 });
 
-describe('the order seed', () => {
+describe('the orderSeed that randomizes the order of concurrent events', () => {
   async function choices(orderSeed: number) {
     await using etcd = await startEtcd({ ...AS_ETCD, orderSeed });
     const results: unknown[] = [];
@@ -226,12 +226,12 @@ describe('the order seed', () => {
     return results;
   }
 
-  it('gives the same choices in every run, and other choices than another seed', async () => {
+  it('reproduces the same order for the same value, and gives another order for another value', async () => {
     expect(await choices(5)).toEqual(await choices(5));
     expect(await choices(5)).not.toEqual(await choices(6));
   });
 
-  it('comes from the option, or else the environment, and a failed test prints it', async () => {
+  it('is taken from the option or else ETCD_NODE_ORDER_SEED, and appears in the failure log', async () => {
     onTestFinished(() => void vi.unstubAllEnvs());
     vi.stubEnv('ETCD_NODE_ORDER_SEED', '42');
     const { etcd, logs } = await startLogged({ behaveAs: '3.7' });

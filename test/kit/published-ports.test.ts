@@ -14,7 +14,7 @@ const token = 'chosen-by-the-test';
 
 // Only Linux has all of 127.0.0.0/8.
 it.runIf(process.platform === 'linux')(
-  'serves stores and links on published ports',
+  'etcd-node serve makes stores and client links reachable through forwarded --ports at --advertise-host',
   async () => {
     const forwarder = new FaultProxy(undefined, OUTSIDE);
     onTestFinished(() => forwarder.close());
@@ -61,6 +61,6 @@ it.each([
   [{ host: '0.0.0.0' }, 'as advertiseHost'],
   [{ advertiseHost: 'http://localhost' }, 'must be a host name'],
   [{ ports: '9-1' }, 'must be a range'],
-])('refuses %j', async (options, text) => {
+])('startEtcd() rejects the invalid network options %j', async (options, text) => {
   await expect(startEtcd(options)).rejects.toThrow(text);
 });

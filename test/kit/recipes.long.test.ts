@@ -41,7 +41,7 @@ it.concurrent.for([
     failure: /invalid auth token \(UNAUTHENTICATED in KV\/Put/,
   },
 ])(
-  'the recipe $recipe fails with a faulty client',
+  'the documented test recipe $recipe fails if a bug is planted in its client',
   async ({ recipe, line, faulty, failure }, { expect }) => {
     const code = firstCode(PAGE, 'js', { after: `## ${recipe}` });
     const args = ['--input-type=module', '--eval', code.replace(line, faulty)];

@@ -76,7 +76,7 @@ it('checkpoints and rewinds over the control API', async () => {
 });
 
 it.each([false, true])(
-  'random checkpoints and rewinds match a model (revisionPerKey: %s)',
+  'random checkpoints and rewinds agree with a reference model (revisionPerKey: %s)',
   async (revisionPerKey) => {
     await using etcd = await startEtcd();
     const random = seededRandom(1);
@@ -108,7 +108,7 @@ it.each([false, true])(
   },
 );
 
-it('restores the checkpoint in one revision while clients write through every member', async () => {
+it('rewind() restores the checkpoint in one revision while clients write through every member', async () => {
   await using cluster = await startCluster(3, { seed, electionTimeout: 5000 });
   const checkpoint = await cluster.checkpoint();
   let [isOver, writes, rewinds] = [false, 0, 0];
@@ -150,14 +150,14 @@ it.each([false, true])(
   },
 );
 
-describe('with a revision for each key', () => {
+describe('rewind() with revisionPerKey', () => {
   const PER_KEY = { revisionPerKey: true };
 
   it.each([
     ['a member with auth', () => startEtcd({ auth: true })],
     ['a thread', () => built.startEtcdInThread()],
     ['a cluster', () => startCluster(3, { time: 'manual' })],
-  ])('%s deletes the newest key first, and then puts the oldest first', async (_, start) => {
+  ])('on %s deletes added keys newest first, and then restores keys oldest first', async (_, start) => {
     await using etcd = await start();
     const { client } = etcd;
     for (const key of ['q/c', 'changed', 'q/a', 'same', 'q/b', 'q/c']) await client.put(key, '1');
@@ -178,7 +178,7 @@ describe('with a revision for each key', () => {
     ]);
   });
 
-  it('keeps the order of many keys, and makes writes wait until the end', async () => {
+  it('restores 150 keys in their creation order, and blocks other writes until it is done', async () => {
     await using cluster = await startCluster(3, { electionTimeout: 5000 });
     const { client } = cluster;
     const keys = Object.keys(manyKeys(150, '')).reverse();
@@ -218,8 +218,8 @@ describe('with a revision for each key', () => {
   });
 });
 
-describe('size', () => {
-  it('may exceed the limits of a request', async () => {
+describe('for rewind(), the size', () => {
+  it('of the restored data may exceed the request size limit', async () => {
     const keys = manyKeys(2000, 'v'.repeat(1000));
     await using cluster = await startCluster(2, { seed: keys, electionTimeout: 5000 });
     const checkpoint = await cluster.checkpoint();
@@ -229,7 +229,7 @@ describe('size', () => {
     for (const name of cluster.names) expect(await cluster.member(name).dump()).toEqual(keys);
   }, 60_000);
 
-  it('is refused beyond 32 MiB, and then nothing is written', async () => {
+  it('of the restored data is limited to 32 MiB per revision, and a larger rewind writes nothing', async () => {
     await using etcd = await startEtcd({ seed: manyKeys(33, 'v'.repeat(2 ** 20)) });
     const checkpoint = await etcd.checkpoint();
     await etcd.client.delete({ prefix: '' });
@@ -251,7 +251,7 @@ describe('size', () => {
   });
 });
 
-describe('state other than keys in a rewind', () => {
+describe('when a store is rewound to a checkpoint', () => {
   it('leases are not rewound, and only keys of a live lease are restored', async () => {
     await using etcd = await startEtcd({ time: 'manual' });
     const { client } = etcd;
@@ -271,7 +271,7 @@ describe('state other than keys in a rewind', () => {
     expect(await etcd.dump()).toEqual({ new: '' });
   });
 
-  it('a lock is kept, lost or brought back with its key', async () => {
+  it('a lock is held afterwards only if it was held at the checkpoint and its lease is alive', async () => {
     await using etcd = await startEtcd({ time: 'manual' });
     const { client } = etcd;
     const [options, lease] = [{ ttl: 600 }, await client.lease(600)];
@@ -287,7 +287,7 @@ describe('state other than keys in a rewind', () => {
     expect(await client.tryLock('session')).toBeNull();
   });
 
-  it('users and faults stay, and no call fault is used up', async () => {
+  it('users and injected faults are kept, and the rewind triggers no call fault', async () => {
     await using etcd = await startEtcd(OPTIONS);
     const checkpoint = await etcd.checkpoint();
     await etcd.client.auth.addUser('ann', 'secret');
@@ -300,7 +300,7 @@ describe('state other than keys in a rewind', () => {
     expect(await etcd.client.auth.users()).toEqual(['ann']);
   });
 
-  it('a held call does not delay a rewind, and the call log shows both', async () => {
+  it('a call that hold() blocks does not delay the rewind, and the call log shows both', async () => {
     await using etcd = await startEtcd(OPTIONS);
     const checkpoint = await etcd.checkpoint();
     const hold = etcd.hold({ method: 'put', isCarriedOut: true });
@@ -321,7 +321,7 @@ describe('state other than keys in a rewind', () => {
   });
 });
 
-it('rewinds after the leader that made the checkpoint crashes, but not without a quorum', async () => {
+it('rewind() works after the leader that made the checkpoint crashes, but fails without a quorum', async () => {
   await using cluster = await startCluster(3, OPTIONS);
   const leader = await cluster.leader();
   const checkpoint = await leader.checkpoint();
@@ -335,7 +335,7 @@ it('rewinds after the leader that made the checkpoint crashes, but not without a
   await expect(cluster.checkpoint()).rejects.toThrow('checkpoint() needs a quorum');
 });
 
-it('keeps the 100 most recently used checkpoints', async () => {
+it('a store keeps only its 100 most recently used checkpoints', async () => {
   await using etcd = await startEtcd();
   const [used, unused] = [await etcd.checkpoint(), await etcd.checkpoint()];
   await etcd.rewind(used);
@@ -344,7 +344,7 @@ it('keeps the 100 most recently used checkpoints', async () => {
   await expect(etcd.rewind(unused)).rejects.toThrow('100 most recently used');
 });
 
-it('explains why it rejects a rewind', async () => {
+it('rewind() explains why it rejects a wrong checkpoint, invalid options, or a paused or closed store', async () => {
   await using etcd = await startEtcd(OPTIONS);
   await using fork = await etcd.fork();
   const checkpoint = await etcd.checkpoint({ prefixes: ['a'] });

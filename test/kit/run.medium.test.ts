@@ -11,21 +11,21 @@ import { freePort } from '../support/ports.ts';
 const RUN = ['dist/etcd.js', 'run'];
 const run = (...words: string[]) => promisify(execFile)(process.execPath, [...RUN, ...words]);
 
-it('passes server flags to every member', async () => {
+it('etcd-node run passes server flags to every member', async () => {
   const script = `for (const url of process.env.ETCD_ENDPOINTS.split(','))
     fetch(url + '/ui/').then(({ status }) => process.stdout.write(status + ' '))`;
   const flags = ['--ext-ui', '--members', '2', '--pre-vote=false', '--max-txn-ops', '5'];
   expect((await run(...flags, '--', process.execPath, '-e', script)).stdout).toBe('200 200 ');
 });
 
-it("gives the program etcd's errors with --behave-as 3.7", async () => {
+it("etcd-node run --behave-as 3.7 serves gateway errors in etcd 3.7's format", async () => {
   const script = `fetch(process.env.ETCD_ENDPOINTS + '/v3/kv/put', { method: 'POST', body: '{}' })
     .then(async (response) => console.log(await response.text()))`;
   const { stdout } = await run('--behave-as', '3.7', '--', process.execPath, '-e', script);
   expect(JSON.parse(stdout)).toEqual({ code: 3, message: 'etcdserver: key is not provided' });
 });
 
-it('prints the order seed only if the program fails', async () => {
+it('etcd-node run prints ETCD_NODE_ORDER_SEED only if the program fails', async () => {
   const words = ['--behave-as=3.7', '--order-seed=7', '--', process.execPath, '-e'];
   expect((await run(...words, '0')).stderr).not.toContain('SEED');
   const stderr = expect.stringContaining('ETCD_NODE_ORDER_SEED=7\n');
@@ -34,7 +34,7 @@ it('prints the order seed only if the program fails', async () => {
 
 const PRINT_ENV = ['--', process.execPath, '-p', 'JSON.stringify(process.env)'];
 
-it('gives --port to the first member, and other ports to links and stores', async () => {
+it('etcd-node run uses --port for the first member only, and other ports for all other listeners', async () => {
   const port = await freePort();
   const script = `const { ETCD_CONTROL_URL, ETCD_CONTROL_TOKEN, ETCD_CONTROL_CLUSTER } = process.env;
     const headers = { authorization: 'Bearer ' + ETCD_CONTROL_TOKEN };
@@ -53,7 +53,7 @@ it('gives --port to the first member, and other ports to links and stores', asyn
   ]);
 });
 
-it('does not run the program if another server has --port', async () => {
+it('etcd-node run exits with 1 without running the program if the --port is in use', async () => {
   const port = await freePort();
   const other = createServer().listen(port, '127.0.0.1');
   onTestFinished(() => void other.close());
@@ -65,7 +65,7 @@ it('does not run the program if another server has --port', async () => {
   });
 });
 
-it('adds and omits variables, also inherited ones', async () => {
+it('etcd-node run adds environment variables with --env, and removes even inherited ones with --omit-env', async () => {
   const flags = [
     ...['--members=2', '--auth', '--omit-env', 'ETCDCTL_*,ETCD_PASSWORD', '--omit-env=*_USERNAME'],
     ...['--env', 'DSN=etcd3://{ETCD_USERNAME}@{host}:{port}?a=b', '--env=JSON={"url":"{url}"}'],
@@ -84,7 +84,7 @@ it('adds and omits variables, also inherited ones', async () => {
   expect(names.sort()).toEqual(['ETCDCTL_API', 'ETCDCTL_DEBUG', 'ETCD_ENDPOINTS']);
 });
 
-it.runIf(process.platform !== 'win32')('can run a suite that passes --endpoints', async () => {
+it.runIf(process.platform !== 'win32')('etcd-node run --omit-env ETCDCTL_ENDPOINTS lets the program pass --endpoints to etcdctl', async () => {
   const script = '"$0" dist/etcdctl.js --endpoints "$ETCD_ENDPOINTS" put a 1';
   const program = ['--', 'sh', '-c', script, process.execPath];
   await expect(run(...program)).rejects.toThrow('conflicting environment variable');
@@ -102,7 +102,7 @@ it.each([
   ['--max-txn-ops=many', 'invalid value "many" for --max-txn-ops'],
   ['--max-txn-ops', '--max-txn-ops needs a value'],
   ['--name=a', '--name cannot be used with this command'],
-])('refuses %s', async (flags, message) => {
+])('etcd-node run exits with 2 for the invalid flags "%s"', async (flags, message) => {
   await expect(run(...flags.split(' '), '--', process.execPath, '-v')).rejects.toMatchObject({
     code: 2,
     stdout: '',
@@ -114,12 +114,12 @@ it.runIf(process.platform !== 'win32').each([
   ['no-such-program', 127, 'command not found'],
   ['./LICENSE', 126, 'permission denied'],
   ['./LICENSE/program', 126, 'not a directory'],
-])('reports %s as a shell does', async (program, code, cause) => {
+])("etcd-node run gives a shell's error and exit code if it cannot execute %s", async (program, code, cause) => {
   const stderr = `${program}: ${cause}\n`;
   await expect(run('--', program)).rejects.toMatchObject({ code, stderr });
 });
 
-it.runIf(process.platform !== 'win32')('delivers each SIGINT to the program once', async () => {
+it.runIf(process.platform !== 'win32')('etcd-node run delivers each SIGINT to the program once', async () => {
   // Two round trips to the member give `run` time to forward a signal before the count is printed.
   const script = `let count = 0;
     const ask = () => fetch(process.env.ETCD_ENDPOINTS + '/health');

@@ -21,18 +21,18 @@ beforeAll(async () => {
 
 afterAll(() => rm(folder, { recursive: true }));
 
-describe('vitest', () => {
-  test('gives an empty store', async ({ client }) => {
+describe('the Vitest fixture', () => {
+  test('gives a test an empty store', async ({ client }) => {
     expect(await client.put('a', 'b')).toMatchObject({ revision: 2 });
   });
 
-  test('and another one', async ({ etcd, client }) => {
+  test('gives the next test a fresh store that runs in real time', async ({ etcd, client }) => {
     expect(await client.get('a')).toBeNull();
     await expect(etcd.advance('1s')).rejects.toThrow('manual');
   });
 
   const manual = test.extend({ etcdOptions: { time: 'manual' } as const });
-  manual('takes options', async ({ etcd }) => {
+  manual('accepts etcdOptions, such as manual time', async ({ etcd }) => {
     await etcd.advance('1s');
   });
 });
@@ -46,8 +46,8 @@ const STORY = `
   test('fails', async ({ client }) => { await client.get('k'); throw new Error('on purpose'); });
 `;
 
-describe('node:test', () => {
-  it('gives a store to each test, and shows the log of one that has failed', async () => {
+describe('the node:test fixture', () => {
+  it('gives a store to each test, and prints the etcd log of a test that fails', async () => {
     const path = join(folder, 'story.mjs');
     await writeFile(path, `import { test } from 'etcd-node/node-test';${STORY}`);
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
@@ -122,7 +122,7 @@ describe('Jest', () => {
   });
 });
 
-describe('the handling of unhitFaults and behaveAs', () => {
+describe('the fixture options unhitFaults and behaveAs', () => {
   const BODY = `async ({ etcd, client }) => {
     etcd.fail(fault);
     await client.rpc.txn({ success: [{ request: { case: 'requestPut', value: { key: 'a' } } }] })
@@ -169,7 +169,7 @@ describe('the handling of unhitFaults and behaveAs', () => {
   };
 
   it.each(['Jest', 'Vitest'] as const)(
-    'works in %s',
+    'take effect for each test in %s',
     async (runner) => {
       const path = join(folder, `${runner}.test.mjs`);
       await writeFile(path, RUNNERS[runner]);
@@ -198,7 +198,7 @@ describe('the handling of unhitFaults and behaveAs', () => {
     120_000,
   );
 
-  it('works in node:test', async () => {
+  it('take effect for each test in node:test', async () => {
     const path = join(folder, 'unhit.mjs');
     await writeFile(path, `import { test as check } from 'etcd-node/node-test';${SOURCE}`);
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
@@ -247,7 +247,7 @@ describe('clusterTest', () => {
       ${SOURCE}`,
   };
 
-  it.each(Object.entries(RUNNERS))('works in %s', { timeout: 120_000 }, async (runner, source) => {
+  it.each(Object.entries(RUNNERS))('runs tests against a cluster in %s, and prints the logs of only the failed test', { timeout: 120_000 }, async (runner, source) => {
     const path = join(folder, `cluster-${runner}.test.mjs`);
     await writeFile(path, source);
     await writeFile(join(folder, 'vitest.config.mjs'), 'export default {};');

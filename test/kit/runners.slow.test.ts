@@ -95,13 +95,13 @@ async function jest(config: object, source: string): Promise<Record<string, stri
   return results('jest/bin/jest.js', '--json', '--runInBand');
 }
 
-it.each(['node', 'jsdom'])('works in Jest: %s, fake timers from the start', async (name) => {
+it.each(['node', 'jsdom'])("embedded members work in Jest's %s environment with fake timers enabled globally", async (name) => {
   const source = `const [api, timers] = [require(${built('index.js')}), jest];${SCENARIOS}`;
   const config = { testEnvironment: name, fakeTimers: { enableGlobally: true } };
   expect(await jest(config, source)).toEqual(PASSED);
 });
 
-it.each(['happy-dom', 'jsdom'])('works in Vitest: %s, fake timers', async (name) => {
+it.each(['happy-dom', 'jsdom'])("embedded members work in Vitest's %s environment with fake timers", async (name) => {
   const source = `import { createRequire } from 'node:module';
     const [api, timers] = [createRequire(${built('.')})(${built('index.js')}), vi];${SCENARIOS}`;
   await writeFile(join(project, 'a.test.mjs'), source);
@@ -109,7 +109,7 @@ it.each(['happy-dom', 'jsdom'])('works in Vitest: %s, fake timers', async (name)
   expect(await results('vitest/vitest.mjs', ...flags)).toEqual(PASSED);
 });
 
-it('passes skip, only and timeouts to Jest, and closes after a timeout', async () => {
+it('the Jest fixture supports skip, only and timeouts, and closes the store after a timeout', async () => {
   const source = `const { test } = require(${built('jest.cjs')});
     test('other', async () => {});
     test.skip('skipped', async () => {});
@@ -133,7 +133,7 @@ it('clusterTest works in a Jest test that is an ES module', async () => {
   expect(await results('jest/bin/jest.js', ...flags)).toEqual({ throws: 'passed' });
 });
 
-it('works in a Vitest that inlines the package', async () => {
+it('the test kit works if Vitest inlines the package', async () => {
   const source = `import * as api from ${built('index.mjs')}; const timers = vi;${SCENARIOS}`;
   await writeFile(join(project, 'a.test.mjs'), source);
   const config = 'export default { test: { server: { deps: { inline: true } } } };';

@@ -30,8 +30,8 @@ async function start(...args: string[]) {
   return { child, closed, env, api };
 }
 
-describe('run and serve', { timeout: 120_000 }, () => {
-  it('take a seed, TLS, auth and manual time, which new stores inherit', async () => {
+describe('the run and serve commands', { timeout: 120_000 }, () => {
+  it('accept --seed, --tls, --auth and --time, and pass their settings on to stores of the control API', async () => {
     const seed = join(await mkdtemp(join(tmpdir(), 'serve-')), 'seed.yaml');
     writeFileSync(seed, 'a: b\n');
     const flags = ['--seed', seed, '--tls', '--auth={"rootPassword":"p"}', '--time', 'manual'];
@@ -54,7 +54,7 @@ describe('run and serve', { timeout: 120_000 }, () => {
     expect(existsSync(env.ETCD_CACERT)).toBe(false);
   });
 
-  it.runIf(spawnSync('curl', ['--version']).status === 0)('follow docs/control.md', async () => {
+  it.runIf(spawnSync('curl', ['--version']).status === 0)('respond as documented to the curl example in docs/control.md', async () => {
     const page = readFileSync('docs/control.md', 'utf8');
     const requests = firstCode(page, 'sh', { containing: 'api()' });
     const shell = ['/usr/bin/env', `PATH=${process.env['PATH']}`, 'bash', '-ec', requests];
@@ -68,7 +68,7 @@ describe('run and serve', { timeout: 120_000 }, () => {
     ]);
   });
 
-  it('describe the order seed of each store and cluster', async () => {
+  it('report the orderSeed of each store and cluster through the control API', async () => {
     const { env, api } = await start(
       ETCD,
       'serve',
@@ -87,7 +87,7 @@ describe('run and serve', { timeout: 120_000 }, () => {
   it.each([
     [['--behave-as', '3.7'], '3.7'],
     [[], 'etcd-node'],
-  ])('with %j behave as %s, and so do new stores by default', async (flags, expected) => {
+  ])('with the flags %j use behaveAs %s, which is the default for new stores', async (flags, expected) => {
     const { env, api } = await start(ETCD, 'serve', '--control', ...flags);
     // Only this server has kept the field `error` of older gateways.
     const behaviorOf = async (target: { clientUrls: readonly string[] }) => {
@@ -103,13 +103,13 @@ describe('run and serve', { timeout: 120_000 }, () => {
     }
   });
 
-  it('export only what was asked for', async () => {
+  it('set only the endpoint, user name and password ETCD_ variables if --auth is the only flag', async () => {
     const { stdout } = await etcdNode('run', '--auth', '--', ...PRINT_ENV);
     const names = Object.keys(JSON.parse(stdout)).filter((name) => name.startsWith('ETCD_'));
     expect(names.sort()).toEqual(['ETCD_ENDPOINTS', 'ETCD_PASSWORD', 'ETCD_USERNAME']);
   });
 
-  it('print the chosen variables', async () => {
+  it('print the environment variables that --env and --omit-env select', async () => {
     const { env } = await start(ETCD, 'serve', '--omit-env=ETCDCTL_*', '--env=URL={url}');
     expect(env).toEqual({ ETCD_ENDPOINTS: expect.any(String), URL: env.ETCD_ENDPOINTS });
   });
@@ -135,7 +135,7 @@ describe('run and serve', { timeout: 120_000 }, () => {
     ['--behave-as=3.5', 2, '--behave-as must be etcd-node or 3.7, not 3.5'],
     ['--auth=root:root', 2, '--auth takes JSON'],
     ['--host=localhost', 1, 'host must be an IPv4 address'],
-  ])('refuse %s', async (flags, code, text) => {
+  ])('exit with an explanation for the invalid flags "%s"', async (flags, code, text) => {
     const stderr = expect.stringContaining(text);
     const ended = etcdNode('run', ...flags.split(' '), '--', ...PRINT_ENV);
     await expect(ended).rejects.toMatchObject({ code, stdout: '', stderr });

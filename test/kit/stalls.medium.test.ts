@@ -31,7 +31,7 @@ it.each<[string, (link: ClientLink, etcd: Etcd) => { readonly hits: number }]>([
     'default.disturbDisk({"delay":"1h"}) has blocked',
     (_, etcd) => etcd.disturbDisk({ delay: '1h' }),
   ],
-])('warns once that %s', async (text, inject) => {
+])('a write that an injected fault stalls causes one warning, which contains: %s', async (text, inject) => {
   const after = manualChecks();
   await using etcd = await startEtcd({ memory: true });
   const link = await etcd.link();
@@ -45,7 +45,7 @@ it.each<[string, (link: ClientLink, etcd: Etcd) => { readonly hits: number }]>([
   expect(etcd.callLog().text).toContain(text);
 });
 
-it('warns of a write that waits for manual time', async () => {
+it('the kit warns and suggests advance() if a write without a quorum stalls in manual time', async () => {
   const after = manualChecks();
   await using cluster = await startCluster(3, MANUAL);
   const leader = await cluster.leader();
@@ -57,7 +57,7 @@ it('warns of a write that waits for manual time', async () => {
   await cluster.crash(leader.name);
 });
 
-it('warns of a watcher that waits for a lease to expire in manual time', async () => {
+it('the kit warns of a watcher that waits for a lease to expire in manual time', async () => {
   const after = manualChecks();
   await using etcd = await startEtcd(MANUAL);
   await etcd.client.watch('a').ready();
@@ -66,7 +66,7 @@ it('warns of a watcher that waits for a lease to expire in manual time', async (
   expect(after(30)).toEqual([expect.stringContaining('no lease expires until advance()')]);
 });
 
-it('warns of a start that waits for other members', async () => {
+it('startEtcd() warns if it has waited long for the other members to form a quorum', async () => {
   const after = manualChecks();
   const [a, b] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
   const shared = {

@@ -45,7 +45,7 @@ async function startPatroni({ endpoint }: Server): Promise<Program> {
   return patroni;
 }
 
-it('elects a primary while one etcd member has never run, and keeps it when that one starts', async () => {
+it('Patroni elects a primary while one etcd member has never run, and keeps it when that member starts', async () => {
   const cluster = ProcessCluster.of(await freeAddresses(3));
   onTestFinished(() => cluster.close());
   const [absent, first, second] = cluster.members as [Server, Server, Server];

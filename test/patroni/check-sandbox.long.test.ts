@@ -61,7 +61,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       },
       /db-b .*authentication failed/i,
     ],
-  ])('no cluster forms with %s', async ([, change = {}, message], test) => {
+  ])('the check reports that no Patroni cluster forms if the configuration has %s', async ([, change = {}, message], test) => {
     const { failures, output, notTested } = await check(
       test,
       change,
@@ -82,12 +82,12 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     ['restapi-address', 'dcs-outage', 'writes-resume'],
     ['restapi-password', 'dcs-outage', 'writes-resume'],
     ['restapi-allowlist', 'dcs-outage', 'writes-resume'],
-  ] as const)('the defect %s fails %s', async ([rule, failure, text], test) => {
+  ] as const)('a configuration with the defect %s fails the %s scenario', async ([rule, failure, text], test) => {
     const { failures } = await check(test, DEFECTS[rule][0] ?? {}, failure, 1);
     expect(failures.map((trial) => failedInLab(trial, text))).toEqual([true]);
   });
 
-  it('a socket in the data directory stops pg_rewind, until it is moved', async (test) => {
+  it('the check reports that a socket in the data directory breaks pg_rewind, and recommends moving it', async (test) => {
     const both = { 'postgresql.parameters.unix_socket_directories': '.' };
     const { output, advice } = await check(test, { both }, 'node-crash', 1, '--advice=true');
     expect(output).toMatch(/pg1 did not rejoin: pg_rewind: .*\.s\.PGSQL.*unix_socket_directories/);
@@ -95,13 +95,13 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(advice, output).toMatchObject([{ recommendedFor: ['node-crash'], parts }]);
   });
 
-  it('node-crash fails if the crashed machine hosts a majority of etcd', async (test) => {
+  it('the node-crash scenario fails if the crashed machine hosts a majority of the etcd members', async (test) => {
     const both = { 'etcd3.hosts': `${A}:2379,${A}:2479,${B}:2379` };
     const { output } = await check(test, { both }, 'node-crash', 1);
     expect(output).toMatch(/etcd loses its quorum.*^FAIL +node-crash .*until repaired !/ms);
   });
 
-  it('standby-loss fails if too little WAL is kept, with etcd on each of three nodes', async (test) => {
+  it('the standby-loss scenario fails if PostgreSQL keeps too little WAL for the standbys to rejoin', async (test) => {
     const both = {
       'etcd3.hosts': `${A},${B},10.0.0.3`,
       [PG]: { use_slots: false, parameters: { wal_keep_size: '32MB' } },
@@ -117,14 +117,14 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     });
   });
 
-  it('a watchdog reset also hits the etcd member on that machine', async (test) => {
+  it('a watchdog reset takes down both the Patroni node and the etcd member on its machine', async (test) => {
     const both = { 'etcd3.hosts': `${A},${B},witness`, 'watchdog.mode': 'required' };
     const { failures } = await check(test, { both }, 'patroni-hang', 0);
     const reset = failures[0]?.record?.faults.find(({ action }) => action === 'watchdog');
     expect(reset?.targets).toEqual(['pg1', 'etcd1']);
   });
 
-  it("Debian's commands create the cluster, and ssl is reported as a condition", async (test) => {
+  it("a cluster made by Debian's pg_createcluster passes the check, with caveats about ssl and config_dir", async (test) => {
     const version = readdirSync('/usr/lib/postgresql').at(-1);
     const command = (name: string) => ({ command: `/usr/share/patroni/${name}_patroni` });
     const both = {
@@ -143,13 +143,13 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(readings.map(({ id }) => id)).toEqual(['ssl', 'config_dir']);
   });
 
-  it('a login failure with a password that the lab generated is inconclusive', async (test) => {
+  it('the check is inconclusive if a login fails with a password that the lab generated', async (test) => {
     const b = { 'postgresql.authentication.replication.password': null };
     const { error } = await check(test, { b }, 'switchover', 2);
     expect(error).toMatch(/authentication failed.*the lab may have caused this/);
   });
 
-  it('nodes that cannot call each other fail a switchover, with the cause', async (test) => {
+  it('the check fails a switchover and reports the cause if the nodes cannot call each other', async (test) => {
     const both = {
       'restapi.connect_address': '127.0.0.1:8008',
       'bootstrap.dcs.failsafe_mode': false,
@@ -163,7 +163,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(output).toContain('no healthy members found');
   });
 
-  it('a refused login of pg_rewind is reported before any failure needs it', async (test) => {
+  it('the check reports that pg_rewind cannot log in, even if no scenario has needed a rewind', async (test) => {
     const { output, warnings } = await check(
       test,
       DEFECTS['pg_hba-pg_rewind'][0] ?? {},
@@ -287,7 +287,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
   });
 
   it.for(['--sandbox', '--sandbox=false'])(
-    'commands that fail are reported with %s',
+    'the check reports a failing callback and a failing archive_command when run with %s',
     async (flag, test) => {
       const parameters = { archive_mode: 'on', archive_command: 'false' };
       const both = { postgresql: { parameters, callbacks: { on_role_change: '/absent/move' } } };

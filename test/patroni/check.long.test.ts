@@ -6,8 +6,8 @@ import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 const only = (failure: string): string[] => ['--nodes', '2', '--only', failure];
 
-describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
-  it('verifies its recommended change in a rerun, and measures the downtime that it adds', async ({
+describe.runIf(isInstalled).concurrent('the check', { timeout: LAB_MS_MAX }, () => {
+  it('verifies a configuration change that it recommends in a rerun, and measures the added downtime', async ({
     expect,
     onTestFinished,
   }) => {
@@ -29,7 +29,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     expect(run.program.output).toContain('a client that cancels slow commits lost acknowledged');
   });
 
-  it('recommends a third site if the loss of one of two sites fails', async ({
+  it('recommends a third site if a two-site cluster does not survive the loss of one site', async ({
     expect,
     onTestFinished,
   }) => {
@@ -55,7 +55,7 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
   });
 
   it.for(['a=pg1,pg2,etcd1/b=pg3,etcd2/c=etcd3', 'a=pg1,pg3,etcd1/b=pg2,etcd2/c=etcd3'])(
-    'fails if the primary and its synchronous standby are lost with one site of %s',
+    'fails if one site outage takes down the primary and its synchronous standby (sites: %s)',
     async (sites, { expect, onTestFinished }) => {
       const flags = ['--only', 'site-loss-a', '--sites', sites, '--advice=false'];
       const run = startCheck(patroniFile({ synchronous_mode: true }), flags, onTestFinished);

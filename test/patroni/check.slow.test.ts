@@ -10,7 +10,7 @@ import { isUnknownSetting, schemaOf } from '../support/patroni-rules.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 it.runIf(isInstalled)(
-  'checks one failure of a production file, and names what it could not test',
+  'the check runs one failure scenario on a production configuration, and lists the settings it cannot test',
   { timeout: LAB_MS_MAX, tags: 'ci-alone' },
   async () => {
     const parameters = {
@@ -42,7 +42,7 @@ it.runIf(isInstalled)(
   },
 );
 
-it.runIf(isInstalled)('recognizes every setting of the installed Patroni', () => {
+it.runIf(isInstalled)('the check recognizes every setting of the installed Patroni', () => {
   const paths = schemaOf('patroni');
   expect(paths).toContain('postgresql.authentication.replication.username');
   expect(paths.filter(isUnknownSetting)).toEqual([]);
@@ -53,7 +53,7 @@ it.each([
   [{ pre_promote: '/fence' }, [], 2, 'Only if pre_promote succeeds'],
   [{ pre_promote: '/fence' }, ['--fail-conditional'], 1, 'Only if pre_promote succeeds'],
 ])(
-  'reports on the setting %j with the flags %j, without running PostgreSQL',
+  'check --run=false reports the risky setting %j without running PostgreSQL (flags: %j)',
   async (postgresql, flags, code, text) => {
     const all = [...flags, '--run=false', '--postgres-bin', '/absent'];
     const run = startCheck(patroniFile({}, { postgresql }), all);
@@ -64,7 +64,7 @@ it.each([
   },
 );
 
-it('lists the commands and warns before --allow-commands runs them', async () => {
+it('check --allow-commands lists the configured shell commands and warns before it runs them', async () => {
   const parameters = { archive_mode: 'on', archive_command: 'cp %p /archive/%f' };
   const flags = ['--allow-commands', '--postgres-bin', '/absent'];
   const run = startCheck(patroniFile({}, { postgresql: { parameters } }), flags);
@@ -88,7 +88,7 @@ it.each([
   [`${SEGMENT}.gz`, '', ['--sandbox=false'], /another cluster's WAL/],
   ['README', '/%f', [], /deprecated.*starting a lab/s],
 ])(
-  'checks an archive with %s for foreign WAL before it runs commands unconfined',
+  "the check refuses unsandboxed commands only if the archive has another cluster's WAL (archived file: %s)",
   async (name, target, flags, text) => {
     const all = [...flags, '--allow-commands', '--postgres-bin', '/absent'];
     const run = startCheck(withArchive(name, target).file, all);
@@ -97,7 +97,7 @@ it.each([
   },
 );
 
-it('ignores foreign WAL in the archive if archive_mode is off', async () => {
+it("the check ignores another cluster's WAL in the archive if archive_mode is off", async () => {
   const file = withArchive(SEGMENT).file.replace('"on"', '"off"');
   const run = startCheck(file, ['--allow-commands', '--postgres-bin', '/absent']);
   await run.expectExit(2);
@@ -109,7 +109,7 @@ it.runIf(isInstalled).each([
   ['\n', 'cannot use the sandbox'],
   ['unconfined\n', "another cluster's WAL"],
   ['\x04', 'no answer'],
-])('asks at a terminal before --allow-commands drops the sandbox: %j', (input, text) => {
+])('check --allow-commands asks at a terminal before it runs without the sandbox (typed answer: %j)', (input, text) => {
   const { dir, file } = withArchive(SEGMENT);
   writeFileSync(join(dir, 'a.yml'), file);
   const command = `${process.execPath} dist/etcd.js lab patroni check ${dir}/a.yml --out ${dir} --allow-commands --tls`;
@@ -128,7 +128,7 @@ it.each([
   [['--max-downtime', 'long'], {}, /--max-downtime must be a duration/],
   [['--patroni', './none'], {}, /none|not installed/],
   [[], { tags: { nofailover: true } }, /forbid a promotion/],
-])('%j with %j exits with 2', async (flags, local, error) => {
+])('the check exits with 2 and reports an error for invalid input (flags: %j, settings: %j)', async (flags, local, error) => {
   const run = startCheck(patroniFile({}, local), flags);
   await run.expectExit(2);
   expect(run.program.log).toMatch(error);

@@ -77,7 +77,7 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
     it.for([
       ['root', []],
       ['an ordinary user', AS_POSTGRES],
-    ] as const)('confines a command of %s, and leaves nothing after a kill', async ([, as]) => {
+    ] as const)('keeps a command run by %s from touching the host, and leaves no process or file when killed', async ([, as]) => {
       const dir = mkdtempSync(join(tmpdir(), 'confined-'));
       const at = (path: string): string => join(dir, path);
       for (const path of ['tmp', 'shared/data']) mkdirSync(at(path), { recursive: true });
@@ -129,7 +129,7 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
       expect(stdout, 'unconfined').toContain('shared file other data process tcp unix');
     });
 
-    it('is refused if it lacks a part of its confinement', async () => {
+    it("fails its safety check if it shares the host's network, can write host files or has privileges", async () => {
       const namespaces = NAMESPACES.map((kind) => readlinkSync(`/proc/self/ns/${kind}`));
       const system = ['/usr', '/bin', '/lib', '/lib64'].flatMap((path) => [
         '--ro-bind-try',
@@ -171,7 +171,7 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
         'loopback: Failed RTM_NEWADDR: Operation not permitted',
       ],
       [['--sandbox'], /needs bubblewrap 0.4.1/, 'unable to drop root uid: Invalid argument'],
-    ] as const)('says that the system forbids it, with %j: %s', async ([flags, text, message]) => {
+    ] as const)('explains why it is unavailable if bubblewrap fails (flags: %j, expected message: %s)', async ([flags, text, message]) => {
       const dir = mkdtempSync(join(tmpdir(), 'confined-'));
       const refusal = `#!/bin/sh\necho "bwrap: ${message}" >&2; exit 1`;
       writeFileSync(join(dir, 'bwrap'), refusal, { mode: 0o755 });

@@ -116,7 +116,7 @@ function missingFrom(report: string, given: Settings, running: Settings): string
     .filter((path) => !sections.some((section) => path.startsWith(`${section}.`)));
 }
 
-describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
+describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, files) => {
   const cluster = new ClusterFiles(clusterOf(...files).sources, {
     ...NO_SUPPLEMENTS,
     variables: [ENV],
@@ -124,7 +124,7 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
   const fileOf = (i: number): Settings => files[i] ?? files[0] ?? {};
 
   it.each([false, true])(
-    'lists every setting that the sandbox changes (commands: %s)',
+    'lists every setting that the sandbox changes (allowCommands: %s)',
     (allowCommands) => {
       const layout = layoutOf(cluster, { nodes: 2, allowCommands }, false, host);
       expect(layout.readings.filter(({ id }) => id === 'unexplained')).toEqual([]);
@@ -153,7 +153,7 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
   );
 
   it.each([false, true])(
-    'lists every setting that a run on loopback changes (commands: %s)',
+    'lists every setting that a run without the sandbox changes (allowCommands: %s)',
     (allowCommands) => {
       const config = new UserConfig({ ...cluster.optionsFor(2), nodes: 2, allowCommands }, machine);
       const plan = { folder: dir, nodes: 2, members: 1, firstPort: 12_300, isTls: false };
@@ -170,7 +170,7 @@ describe.each(Object.entries(CASES))('the report on %s', (_, files) => {
   );
 });
 
-it('reports an unexplained change of a setting as a condition, without its value', () => {
+it('the report names a setting that the lab changed without a recorded reason, and hides its value', () => {
   const given = soundFile('a', A);
   const running = withValues(given, { 'postgresql.parameters.fsync': 'secret', scope: null });
   const standIns = new StandIns(clusterOf(given));

@@ -21,7 +21,7 @@ useLab();
 
 describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
   it.each(['etcd3', 'etcd'])(
-    'on %s is writable without quorum only with --failsafe',
+    'with --dcs %s keeps PostgreSQL writable without an etcd quorum only in failsafe mode',
     async (dcs) => {
       await start('--nodes', '2', '--dcs', dcs, '--failsafe');
       expect(await ask('lose-quorum')).toMatch(
@@ -38,7 +38,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     },
   );
 
-  it('recovers from a cut, latency and a full quota', async () => {
+  it('recovers from a cut etcd connection, high etcd latency and a full etcd quota', async () => {
     await start('--nodes', '2', '--tls');
     expect(await ask('cut')).toMatch(/pg1 +demot.*pg2 +promoted/s);
     expect(await ask('list')).toContain('Fault: pg1 is cut off');
@@ -61,7 +61,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await ask('heal')).toBe('No fault is active.\n');
   });
 
-  it('keeps a leader in failsafe mode unless it is isolated', async () => {
+  it('in failsafe mode keeps a primary that loses etcd, but demotes one that is fully isolated', async () => {
     await start('--nodes', '2', '--failsafe');
     for (const fault of [['black-hole'], ['cut-member', 'etcd2', 'leader']]) {
       const output = await ask(...fault, 'for', '25s');
@@ -73,7 +73,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await ask('heal')).toMatch(/LOST WRITES: pg2 lacks [1-9].*All replicas follow pg2/s);
   });
 
-  it.each(['etcd3', 'etcd'])('restores and wipes the DCS %s', async (dcs) => {
+  it.each(['etcd3', 'etcd'])('restores etcd from a backup and wipes it, and replication continues (--dcs %s)', async (dcs) => {
     await start('--nodes', '2', '--dcs', dcs);
     await expect(ask('restore-dcs')).rejects.toThrow('there is no backup');
     await ask('backup-dcs');
@@ -86,7 +86,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await etcdctl('get', 'later')).toBe('');
   });
 
-  it('kills PostgreSQL or Patroni alone, and leaves nothing frozen or orphaned', async () => {
+  it('can kill PostgreSQL and Patroni separately, and leaves no process behind when it is killed itself', async () => {
     const lab = await start('--members', '1');
     const startedAt = () => sql('select pg_postmaster_start_time()');
     const first = await startedAt();

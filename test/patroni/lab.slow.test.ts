@@ -57,7 +57,7 @@ it.runIf(isInstalled)(
 );
 
 it.runIf(isInstalled)(
-  'patroni: a new lab leaves a directory with its name and ".new" alone',
+  'patroni: creating a lab in <dir> does not touch an existing <dir>.new directory',
   async () => {
     const dir = join(labDir(), 'lab');
     chmodSync(labDir(), 0o755);

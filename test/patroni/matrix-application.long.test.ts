@@ -18,8 +18,8 @@ const only = (failures: string): string[] => ['--only', failures, '--patroni', P
 const statusesOf = ({ failures }: Report) =>
   failures.map(({ checks }) => Object.fromEntries(checks.map((one) => [one.text, one.status])));
 
-describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
-  it('records the same stall for its libpq client that psql sees', async ({
+describe.runIf(isCurrent).concurrent('the check', { timeout: LAB_MS_MAX }, () => {
+  it('measures the same write stall with its own libpq client as an independent psql does', async ({
     expect,
     onTestFinished,
   }) => {
@@ -118,7 +118,7 @@ describe.runIf(isCurrent).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     ]);
   });
 
-  it("misses no change of a logical slot in a failover, with per-node files and Go's etcd", async ({
+  it("finds that a logical slot misses no change in a failover, with per-node configurations and Go's etcd", async ({
     expect,
     onTestFinished,
   }) => {

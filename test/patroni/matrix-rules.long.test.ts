@@ -176,14 +176,14 @@ const ABILITIES: Readonly<Record<Ability, (machines: Machines) => Promise<boolea
 const isCurrent = isInstalled && / [4-9]\./.test(String(execFileSync(PATRONI, ['--version'])));
 
 describe.runIf(isCurrent && process.getuid?.() === 0)('Patroni', { timeout: LAB_MS_MAX }, () => {
-  it('has no setting that the table lacks', () => {
+  it('has no setting in its schema that the lab does not recognize', () => {
     const paths = schemaOf(PATRONI);
     expect(paths).toContain('tags.failover_priority');
     expect(paths.filter(isUnknownSetting)).toEqual([]);
   });
 
   it.concurrent.for(Object.entries(ABILITIES))(
-    'passes the probe %s with a correct configuration',
+    'has the capability %s if it is configured correctly',
     async ([name, ability]) => {
       await using machines = new Machines();
       await machines.start(name === 'hasSlot' ? { both: WITH_SLOT } : {});
@@ -192,7 +192,7 @@ describe.runIf(isCurrent && process.getuid?.() === 0)('Patroni', { timeout: LAB_
   );
 
   it.concurrent.for(DEFECT_CASES)(
-    'fails the probe $prevents with a configuration that breaks $rule',
+    'loses the capability $prevents if its configuration violates the rule $rule',
     async (defect) => {
       await using machines = new Machines();
       await machines.start(defect);

@@ -20,8 +20,8 @@ const cases = Array.from({ length: Number(RUNS) }, (_, i) => i + 1).flatMap((rou
     .map(([name, configuration]) => [`${name}-${round}`, configuration] as const),
 );
 
-describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS_MAX }, () => {
-  it.concurrent.for(cases)('on %s', async ([title, configuration], { expect, onTestFinished }) => {
+describe.runIf(isInstalled)('the Patroni check', { timeout: CHECK_MS_MAX }, () => {
+  it.concurrent.for(cases)('gives the results that the manuals predict for the configuration %s', async ([title, configuration], { expect, onTestFinished }) => {
     const { dcs, local, flags = [], expected } = configuration;
     // The manuals do not say how much WAL a rejoin survives. patroni-matrix-application tests that.
     const all = [...flags, '--patroni', PATRONI, '--advice=false', '--parallel', '1', '--wal', '0'];

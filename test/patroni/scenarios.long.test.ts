@@ -56,21 +56,21 @@ function compare(result: Result, saw: ReturnType<Witness['report']>): void {
   });
 }
 
-describe.runIf(isInstalled)('an independent client agrees', { timeout: LAB_MS_MAX }, () => {
+describe.runIf(isInstalled)("the lab's verdict matches what an independent PostgreSQL client observes", { timeout: LAB_MS_MAX }, () => {
   // scenarios.mjs runs all shipped scenarios. These lose rows, lose none, and stop writes.
-  it.each(['partition', 'frozen-patroni-sync', 'dcs-outage'])('on %s', async (name) => {
+  it.each(['partition', 'frozen-patroni-sync', 'dcs-outage'])('in the scenario %s', async (name) => {
     await witnessed(shipped(name));
   });
 
   // Without pg_rewind the loser keeps its rows, so the witness cannot miss the last one.
-  it('on two primaries, one of which cannot rejoin', async () => {
+  it('in a split brain after which one primary cannot rejoin', async () => {
     const config = '  config: {bootstrap: {dcs: {postgresql: {use_pg_rewind: false}}}}';
     const scenario = shipped('frozen-patroni').replace('steps:', `${config}\nsettle: 40s\nsteps:`);
     const { verdict } = await witnessed(`${scenario}  - replicas-rejoin # fails\n`);
     expect(verdict?.splitBrain).toMatchObject({ nodes: ['pg1', 'pg2'] });
   });
 
-  it('on a stall in which no write fails', async () => {
+  it('when PostgreSQL stalls but no write fails', async () => {
     const { verdict } = await witnessed(`lab: {nodes: 2, members: 1}
 steps: [freeze-postgres leader for 8s]
 expect:
@@ -81,7 +81,7 @@ expect:
   });
 });
 
-describe.runIf(isInstalled)('a run', { timeout: LAB_MS_MAX }, () => {
+describe.runIf(isInstalled)('a scenario run', { timeout: LAB_MS_MAX }, () => {
   const start = (steps: string, expected = 'no-lost-writes'): ScenarioRun =>
     new ScenarioRun(['s.yml'], {
       's.yml': `lab: {nodes: 2, members: 1}\nsettle: 5s\nsteps: [${steps}]\nexpect: [${expected}]`,
@@ -91,7 +91,7 @@ describe.runIf(isInstalled)('a run', { timeout: LAB_MS_MAX }, () => {
   it.each([
     ['SIGINT', /Started pg1/],
     ['SIGTERM', /wait 10m/],
-  ] as const)('cleans up and exits with 2 on %s after %s', async (signal, moment) => {
+  ] as const)('cleans up and exits with 2 if it receives %s after printing %s', async (signal, moment) => {
     const run = start(FROZEN);
     await run.untilPrinted(moment);
     run.program.kill(signal);
@@ -114,14 +114,14 @@ describe.runIf(isInstalled)('a run', { timeout: LAB_MS_MAX }, () => {
     expect(run.program.log).toContain('line 3: start pg1: pg1 is already running');
   });
 
-  it('exits with 2 if no primary is left to read the rows from', async () => {
+  it('exits with 2 if no primary is left on which to check for lost writes', async () => {
     const run = start('kill pg2, kill pg1, wait 1s');
     await run.expectExit(2);
     expect(run.result).toMatchObject({ error: null, checks: [{ status: 'unknown' }] });
   });
 
   it.each(['wait 1s', 'until healthy within 5s'])(
-    'does not pass before a fault has had its effect, after "%s"',
+    'detects the split brain from a frozen Patroni even if its last step, "%s", ends earlier',
     async (step) => {
       const run = start(`freeze-patroni, ${step}`, 'one-primary');
       await run.expectExit(1);
@@ -130,7 +130,7 @@ describe.runIf(isInstalled)('a run', { timeout: LAB_MS_MAX }, () => {
     },
   );
 
-  it('fails if what it waits for does not happen', async () => {
+  it('fails and skips the remaining steps if an `until` step times out', async () => {
     const run = start('until new-leader within 2s, kill pg1, wait 1s');
     await run.expectExit(1);
     expect(run.result.steps).toHaveLength(1);

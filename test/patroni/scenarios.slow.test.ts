@@ -19,7 +19,7 @@ async function expectStatuses(run: ScenarioRun, statuses: Record<string, string>
 }
 
 it.runIf(isInstalled)(
-  'a shipped scenario passes',
+  'the built-in switchover scenario passes all its expectations',
   { timeout: LAB_MS_MAX, tags: 'ci-long' },
   async () => {
     const run = new ScenarioRun(['switchover', '--members', '1']);
@@ -48,7 +48,7 @@ it.runIf(isInstalled)(
   },
 );
 
-it('a misspelt step is refused before anything starts, and replaces earlier results', async () => {
+it('a scenario with a misspelt step fails before anything starts, and overwrites the old JUnit report', async () => {
   const files = { 's.yml': 'steps:\n  - swichover\nexpect: [one-primary]', 's.xml': 'passed' };
   const run = new ScenarioRun(['s.yml', '--out', '.'], files);
   await run.expectExit(2);
@@ -62,7 +62,7 @@ it.each([
   [['switchover', '--patroni', './none'], /none|Patroni/],
   [['switchover', '--dir', '.'], /is not empty/],
   [['none.yml'], /there is no file none.yml.*patroni-hang/s],
-])('%j exits with 2', async (args, error) => {
+])('a scenario run exits with 2 and an explanation for the invalid arguments %j', async (args, error) => {
   const run = new ScenarioRun(args);
   await run.expectExit(2);
   expect(run.program.log).toMatch(error);

@@ -20,20 +20,20 @@ const statusesOf = (run: ScenarioRun): string[] => run.result.checks.map(({ stat
 const SYNC = { synchronous_mode: true };
 
 describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, () => {
-  it('loses writes in a crash with synchronous_commit local', async (test) => {
+  it('reports lost writes after a node crash if synchronous_commit is local', async (test) => {
     const local = withParameters({ synchronous_commit: 'local', fsync: 'off' });
     const run = start(test, 'node-crash', patroniFile(SYNC, local));
     await run.expectExit(1);
     expect(run.program.output).toMatch(/^FAIL +no-lost-writes.*\n.*is local.*\n.*fsync is off/m);
   });
 
-  it('loses only cancelled commits in synchronous mode', async (test) => {
+  it('in synchronous mode loses only writes whose commit the client cancelled', async (test) => {
     const run = start(test, 'cancelled-commit', patroniFile(SYNC));
     await run.expectExit(1);
     expect(statusesOf(run)).toEqual(['passed', 'passed', 'failed']);
   });
 
-  it('notices that new connections hang', async (test) => {
+  it('reports downtime only for reconnecting clients if the postmaster is frozen', async (test) => {
     const limit = 'unavailable-at-most 8s';
     const run = start(test, { steps: ['wait 18s'], expect: [limit, `${limit} for reconnecting`] });
     await run.untilPrinted(/wait 18s/);
@@ -50,14 +50,14 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   it.for([
     ['isolate pg2', 1],
     ['isolate pg2 for 1s', 0],
-  ] as const)('with a delayed standby and "%s" exits with %i', async ([step, code], test) => {
+  ] as const)('that expects a delayed standby to rejoin after the step "%s" exits with %i', async ([step, code], test) => {
     const postgresql = { recovery_conf: { recovery_min_apply_delay: '1h' } };
     const lab = { 'node-config': { pg2: { tags: { nofailover: true }, postgresql } } };
     const steps = [step, 'wait 1s'];
     await start(test, { lab, steps, settle: '10s', expect: ['replicas-rejoin'] }).expectExit(code);
   });
 
-  it('names a tag that this Patroni ignores', async (test) => {
+  it('reports that tags.failover_priority is ignored only if Patroni is older than 3.2', async (test) => {
     const lab = { 'node-config': { pg2: { tags: { failover_priority: 0 } } } };
     const run = start(test, { lab, steps: ['wait 1s'], expect: ['same-leader'] });
     await run.expectExit(0);
@@ -67,12 +67,12 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
     }
   });
 
-  it('sees the new leader in strict mode', async (test) => {
+  it('that partitions the primary passes with synchronous_mode_strict', async (test) => {
     const config = patroniFile({ ...SYNC, synchronous_mode_strict: true });
     await start(test, 'partition-sync', config).expectExit(0);
   });
 
-  it('runs without a library and a locale that this machine lacks', async (test) => {
+  it('omits and reports a configured library and locale that are not installed', async (test) => {
     const local = withParameters({ shared_preload_libraries: 'absent', lc_time: 'xx_XX.UTF-8' });
     const run = start(
       test,
@@ -94,13 +94,13 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   it.for([
     [1_048_576, 0],
     [1_000_000_000, 1],
-  ] as const)('with maximum_lag_on_failover %i exits with %i', async ([bytes, code], test) => {
+  ] as const)('with a lagging replica and maximum_lag_on_failover %i exits with %i', async ([bytes, code], test) => {
     const run = start(test, 'lagging-replica', patroniFile({ maximum_lag_on_failover: bytes }));
     await run.expectExit(code);
     expect(statusesOf(run)).toEqual(Array(2).fill(code === 0 ? 'passed' : 'failed'));
   });
 
-  it('has one primary with a watchdog, and the node reboots', async (test) => {
+  it('that kills Patroni has no split brain if a watchdog resets the node, which then rejoins', async (test) => {
     const expected = ['one-primary', 'new-leader', 'replicas-rejoin'];
     const scenario = { steps: ['kill-patroni', 'until new-leader'], expect: expected };
     const run = start(test, scenario, patroniFile({}, { watchdog: { mode: 'required' } }));
@@ -108,7 +108,7 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
     expect(run.program.output).toContain('the watchdog has reset pg1');
   });
 
-  it('does not reboot a node into an outage of etcd, in which it would exit', async (test) => {
+  it('lets a node that its watchdog resets during an etcd outage rejoin without Patroni exiting', async (test) => {
     const steps = ['kill-patroni', 'lose-quorum', 'wait 45s', 'heal'];
     const scenario = { steps, expect: ['replicas-rejoin'] };
     const run = start(test, scenario, patroniFile({}, { watchdog: { mode: 'required' } }));
@@ -118,7 +118,7 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   });
 
   it.for(['site-latency 3s', 'delay-wal 3s', 'hold-wal'])(
-    'stalls synchronous commits with %s',
+    'reports stalled synchronous commits but no lost writes under the fault "%s"',
     async (fault, test) => {
       const lab = { sites: { east: ['pg1', 'etcd1'], west: ['pg2'] } };
       const expected = ['stall-at-most 2900ms', 'no-lost-writes'];

@@ -38,7 +38,7 @@ function openParent(): string {
 }
 
 describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
-  it.each(['initdb', 'pg_basebackup'])('comes up after Ctrl-C during %s', async (program) => {
+  it.each(['initdb', 'pg_basebackup'])('starts successfully after Ctrl-C interrupted its previous start during %s', async (program) => {
     const first = launch(SMALL);
     const pattern = new RegExp(`/${program} `);
     await vi.waitUntil(() => pidsOf(pattern).length > 0, { timeout: LAB_MS_MAX, interval: 10 });
@@ -53,7 +53,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     );
   });
 
-  it('runs piped commands, with log.dir and TLS on the REST API', async () => {
+  it('runs commands from standard input when Patroni uses log.dir and TLS on its REST API', async () => {
     await start(...SMALL, '--tls');
     await ask('stop');
     const tls = join(labDir(), 'tls');
@@ -76,7 +76,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(lab.output()).not.toContain('lab> verdict');
   });
 
-  it.each([false, true])('merges a configuration, with --allow-commands=%s', async (isAllowed) => {
+  it.each([false, true])("applies a user's configuration, and runs its shell commands only if allowed (--allow-commands=%s)", async (isAllowed) => {
     const [dir, config, ran] = ['lab', 'patroni.yml', 'ran'].map((name) =>
       join(openParent(), name),
     );
@@ -124,7 +124,7 @@ postgresql:
     expect(readdirSync(labDir())).toEqual(expect.arrayContaining(ran));
   });
 
-  it('refuses to set a parameter that would not change', async () => {
+  it('refuses to set a PostgreSQL parameter that is unknown, overridden or needs a restart', async () => {
     await start(...SMALL);
     const set = (setting: string) => ask('set', `postgresql.parameters.${setting}`);
     await expect(set('synchronus_commit=off')).rejects.toThrow('no such parameter');
@@ -134,7 +134,7 @@ postgresql:
     await eventually(() => sql('show work_mem')).toBe('7MB');
   });
 
-  it('says what it is waiting for', async () => {
+  it('prints which node is down and why while it waits for the cluster to start', async () => {
     await start(...SMALL);
     await ask('stop');
     const file = join(labDir(), 'pg2.yml');
@@ -143,7 +143,7 @@ postgresql:
     await launch([]).printed(/^Waiting for .*pg2 is down.*absent/m);
   });
 
-  it('starts a directory of an earlier release, with a delayed replica', async () => {
+  it('starts from a lab directory that an earlier release created, even with a delayed replica', async () => {
     const program = join(await builtRelease('eefdbee'), 'dist/etcd.js');
     const old = launch(['--nodes', '2'], {}, [process.execPath, program]);
     await old.printed(/^Commands/m);
@@ -160,7 +160,7 @@ postgresql:
     expect(await ask('isolate', 'pg2', 'for', '1s')).toContain('All replicas follow pg1');
   });
 
-  it('runs twice at once, and without root', async () => {
+  it('can run as two concurrent instances, including one without root', async () => {
     const user = process.getuid?.() === 0 ? { uid: NOBODY, gid: NOBODY } : {};
     const labs = [{}, user].map((account, i) => {
       const home = join(openParent(), `home${i}`);

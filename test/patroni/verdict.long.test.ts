@@ -41,7 +41,7 @@ describe.runIf(isInstalled)('the verdict of the Patroni lab', { timeout: LAB_MS_
     expect(missing).toBeLessThanOrEqual(certain + numberIn(verdict, /(\d+) unknown/));
   });
 
-  it('finds nothing lost in the same freeze with --sync', async () => {
+  it("reports no lost rows after the primary's Patroni is frozen in synchronous mode", async () => {
     await start('--nodes', '2', '--members', '1', '--sync');
     await ask('freeze-patroni');
     await eventually(() => canWrite(2)).toBe('t');
@@ -66,7 +66,7 @@ describe.runIf(isInstalled)('the verdict of the Patroni lab', { timeout: LAB_MS_
     );
   });
 
-  it('switches over to the synchronous standby, and reports a refusal', async () => {
+  it('reports no lost rows after a switchover to the synchronous standby; another target is refused', async () => {
     await start('--members', '1');
     await ask('kill', 'pg2');
     await patronictl('edit-config', '--force', '--quiet', '--set', 'synchronous_mode=true');

@@ -205,7 +205,7 @@ it('the table of layers lists every module', () => {
 const missing = (places: readonly string[]) =>
   places.filter((place) => !sources.some(({ path }) => path.startsWith(place)));
 
-it('the lists of this test name only files, directories and classes that exist', () => {
+it('the architecture rules name only files, directories and classes that exist', () => {
   const importers = PURE_IMPORTS.map((entry) => entry.split(':')[0] ?? entry);
   const lists = [PURE, KIT, DETERMINISTIC, TIMER_OWNERS, importers, Object.values(SPECIAL)];
   expect(missing(lists.flat())).toEqual([]);
@@ -213,7 +213,7 @@ it('the lists of this test name only files, directories and classes that exist',
   expect(missing(['replica/txn.ts', 'replica/apply/txn.ts'])).toEqual(['replica/txn.ts']);
 });
 
-it('imports go down the layers, and the state machine is deterministic', () => {
+it('modules import only from lower layers, and the state machine uses no nondeterministic API', () => {
   expect(sources.flatMap(violations)).toEqual([]);
 });
 
@@ -225,7 +225,7 @@ it.each([
   ['server/a.ts', 'let store: KvStore;'],
   ['kit/simulation/a.ts', `import '../embed/member.ts';`],
   ['h2/a.ts', 'setTimeout(f);'],
-])('reports a violation in %s: %s', (path, text) => {
+])('the architecture check reports a violation if %s contains `%s`', (path, text) => {
   expect(violations(parse(path, text))).toHaveLength(1);
 });
 
@@ -240,7 +240,7 @@ it.each([
   '[a, b] = [[], 0];',
   'f({ ...{ a, b }, c });',
   'f([...[a, b], c]);',
-])('reports packed code: %s', (text) => {
+])('the style check reports the immediately destructured or spread literal in `%s`', (text) => {
   expect(parse('a.ts', text).packed).toHaveLength(1);
 });
 
@@ -248,6 +248,6 @@ it.each([
   '[a[i], a[j]] = [a[j] as T, a[i] as T];',
   'const [first, second] = [...set];',
   'f([...(c ? [a, b] : []), ...[a, b].map(g)]);',
-])('accepts %s', (text) => {
+])('the check for needlessly destructured or spread literals accepts `%s`', (text) => {
   expect(parse('a.ts', text).packed).toEqual([]);
 });

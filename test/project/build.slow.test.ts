@@ -49,7 +49,7 @@ function runFirstCommand() {
   return { status, output: stdout };
 }
 
-it('builds once, and prints one line', () => {
+it("the README's first command builds dist/ and prints only one summary line", () => {
   expect(runFirstCommand()).toEqual({
     status: 0,
     output: expect.stringMatching(/^Built dist\/ in [\d.]+ s\n$/),
@@ -67,7 +67,7 @@ it.each([
     /resolve.*missing.*src\/etcd\.ts/,
   ],
   ['a warning of Rolldown', 'etcd.ts', "eval('0');", 0, /direct `eval`.*src\/etcd\.ts/s],
-])('prints %s', (_, file, code, status, message) => {
+])('the build prints %s with the name of the source file', (_, file, code, status, message) => {
   appendFileSync(join(copy, 'src', file), code);
   const result = runFirstCommand();
   expect(result).toEqual({ status, output: expect.stringMatching(message) });

@@ -64,7 +64,7 @@ function start(args: readonly string[] = [], more = {}) {
 
 const run = (...args: Parameters<typeof start>) => start(...args).result;
 
-it('runs each stage once for the same files, and records its time', async () => {
+it('the CI runner runs each stage only once while the files are unchanged, and records its duration', async () => {
   expect(await run(['a'])).toMatchObject({ code: 0, ran: ['build', 'a'], owed: 'b:1/2 c' });
   expect(await run(['--owed'])).toMatchObject({ code: 1, ran: [], owed: 'b:1/2 c' });
   expect(await run()).toMatchObject({ code: 0, ran: ['b', 'c'], owed: 'nothing' });
@@ -80,7 +80,7 @@ it.each([
   ['docs/a.md', ['kit']],
   ['test/kit/helper.ts', ['build', 'leaks', 'kit']],
   ['src/a.ts', ['build', 'leaks', 'kit']],
-])('after a change of %s, reruns the stages %j', async (path, ran) => {
+])('after a change to %s, the CI runner reruns only the stages that depend on it: %j', async (path, ran) => {
   sh(`sed -i '/phase c/d; s|a,b:1/2|leaks,kit|' .ci/long && ${COMMIT}`);
   await run();
   sh(`mkdir -p "$(dirname ${path})" && touch ${path} && ${COMMIT}`);
@@ -92,13 +92,13 @@ it.each([
   ['step fails_early; step true', 1],
   ['together true fails_early true; together true', 1],
   ["together 'A=1 fails_early'", 1],
-])('runs all steps of "%s", and exits with %i', async (steps, code) => {
+])('a CI stage runs to its end, and fails only if a step failed (steps: "%s", exit code: %i)', async (steps, code) => {
   const B = `set -e; . .ci/steps.sh; fails_early() { false; true; }
     ${steps}; echo last >>out/ran; report_steps`;
   expect(await run(['b'], { B })).toMatchObject({ code, ran: ['build', 'b', 'last'] });
 });
 
-it('reruns a stage that failed, even if it had passed before', async () => {
+it('the CI runner reruns a stage that failed, even if it had passed before', async () => {
   await run();
   expect(await run(['b'], { AGAIN: '1', B: 'exit 1' })).toMatchObject({ code: 1, owed: 'b:1/2' });
   expect(await run()).toMatchObject({ code: 0, ran: ['b'] });
@@ -112,7 +112,7 @@ it.each([
   ['SIGKILL', 'runner', ['b', 'c']],
   ['SIGTERM', 'stage', ['b']],
 ] as const)(
-  'after %s to the %s, reruns the interrupted stage although it exited with 0',
+  'after %s is sent to the %s, the next CI run repeats the interrupted stage even if it exited with 0',
   async (signal, to, ran) => {
     const { pid, result } = start([], { B: WAIT });
     await expect.poll(() => existsSync(join(cwd, 'out/group'))).toBe(true);
@@ -127,7 +127,7 @@ it.each([
   },
 );
 
-it('does not pass a stage that reached its time limit, even if it exited with 0', async () => {
+it('the CI runner does not pass a stage that reached its time limit, even if it exited with 0', async () => {
   await run(['a', 'c']);
   const result = await run([], { B: WAIT, STAGE_SECONDS_MAX: '1' });
   expect(result).toMatchObject({ code: 1, owed: 'b:1/2' });
@@ -137,7 +137,7 @@ it.each([
   ['an edited file', 'echo second >source', {}],
   ['an untracked file', 'touch new', {}],
   ['a setting of the tests', '', { SEEDS: '1' }],
-])('neither reuses nor remembers results with %s', async (_, change, env) => {
+])('the CI runner neither reuses nor caches stage results if it finds %s', async (_, change, env) => {
   await run(['a']);
   sh(change);
   const output = expect.stringContaining('No results are reused');
@@ -150,11 +150,11 @@ it.each([
   ['an edit that is undone', 'sleep 0.1; echo second >source; git checkout source', 'b:1/2'],
   ['a commit', COMMIT, 'b:1/2 c'],
   ['another build', 'echo second >dist/source', 'build b:1/2 c'],
-])('does not pass a stage if %s happened while it ran', async (_, B, owed) => {
+])('the CI runner does not pass a stage if %s happened while it ran', async (_, B, owed) => {
   expect(await run([], { B })).toMatchObject({ code: 1, ran: ALL, owed });
 });
 
-it("builds again if the build is not the commit's", async () => {
+it('the CI runner rebuilds if dist/ was not built from the current commit', async () => {
   await run(['a']);
   rmSync(join(cwd, 'dist/source'));
   expect(await run(['c'])).toMatchObject({ code: 0, ran: ['build', 'c'], owed: 'b:1/2' });

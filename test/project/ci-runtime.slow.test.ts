@@ -5,7 +5,7 @@ import { testServer } from '../support/server.ts';
 import { SHIPPED_SETTINGS } from '../support/shipped.ts';
 
 it.runIf(process.env['CI_TAG'])(
-  'CI runs a member on the pinned Node, with the shipped settings',
+  'CI runs members on the pinned Node version, with the memory settings of the released executable',
   async () => {
     const server = await testServer();
     await server.start();

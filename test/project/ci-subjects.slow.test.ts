@@ -58,7 +58,7 @@ function ignoredBy(stage: string, files: readonly string[]): string[] {
 
 const SUBJECTS = STAGES.filter((stage) => stage !== 'tools' && stage !== 'build');
 
-it('has at most 20 stages, all of which the script, the workflow and the guide name', () => {
+it('the long CI run has at most 20 stages, each named in .ci/long, the workflow and CONTRIBUTING.md', () => {
   expect(STAGES.length).toBeLessThanOrEqual(20);
   const phases = read('.ci/long').replace(/^#.*/gm, '');
   for (const text of [phases, read('.github/workflows/long.yml'), read('CONTRIBUTING.md')]) {
@@ -66,16 +66,16 @@ it('has at most 20 stages, all of which the script, the workflow and the guide n
   }
 });
 
-it('runs every long test in some stage', () => {
+it('every long test belongs to at least one CI stage', () => {
   const run = SUBJECTS.flatMap(testsOf);
   expect(TESTS).toContain('test/storage/power-loss.slow.test.ts');
   expect(TESTS.filter((test) => !run.includes(test))).toEqual([]);
 });
 
-it.each(SUBJECTS)('reruns the stage %s after a change of a file that its tests use', (stage) => {
+it.each(SUBJECTS)('CI reruns the stage %s after a change of a file that its tests use', (stage) => {
   expect(ignoredBy(stage, usedBy(testsOf(stage)))).toEqual([]);
 });
 
-it('would notice a stage that ignores a page which its tests read', () => {
+it('the check of CI stage inputs detects a documentation page that tests read but a stage ignores', () => {
   expect(ignoredBy('leaks', usedBy(testsOf('simulation')))).toContain('docs/simulation.md');
 });

@@ -47,7 +47,7 @@ const links = [...readdirSync(ROOT), ...['docs', 'bench', 'examples', 'test'].fl
   .filter((path) => path.endsWith('.md') && !path.includes('node_modules'))
   .flatMap((page) => captures(proseOf(page), /\]\(([^):\s]+)\)/g).map((link) => ({ page, link })));
 
-it('links lead to existing files and headings', () => {
+it('links in the documentation lead to existing files and headings', () => {
   expect(links.length).toBeGreaterThan(50);
   expect(links.filter(({ page, link }) => !resolves(page, link))).toEqual([]);
   expect(resolves('README.md', 'missing.md')).toBe(false);
@@ -62,7 +62,7 @@ it('pages in the package link only to files in the package', () => {
   expect(shipped.filter(({ page, link }) => !isShipped(targetOf(page, link)))).toEqual([]);
 });
 
-it('the index lists every page, and none of them needs a clone to run a program', () => {
+it('the docs index lists every page, and no page needs a clone of the repository to run a program', () => {
   const pages = filesUnder('docs').filter((path) => /^docs.(tutorials.)?[a-z\d-]+\.md$/.test(path));
   const listed = links
     .filter(({ page }) => page === join('docs', 'README.md'))
@@ -99,7 +99,7 @@ it('the troubleshooting and recovery pages quote messages that are in the source
   expect(messages.filter((message) => !code.includes(message))).toEqual([]);
 });
 
-it('the source files that a page names exist', () => {
+it('every source file that the documentation names exists', () => {
   const files = ['src', 'test', 'bench', 'scripts', 'examples']
     .flatMap(filesUnder)
     .map((path) => `/${path.replaceAll('\\', '/')}`);

@@ -25,7 +25,7 @@ function table(title: string, head: readonly string[], rows: readonly string[][]
 const code = (text: unknown): string => (text === '' ? '' : `\`${text}\``);
 const flag = (name: FlagName): string => code(`--${name}`);
 
-it('docs/flags.md says what --help says', async () => {
+it('docs/flags.md matches the output of --help', async () => {
   const flags = flagNames.filter(
     (name) => !specOf(name).fileOnly && name !== 'version' && name !== 'config-file',
   );

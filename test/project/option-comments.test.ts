@@ -4,12 +4,12 @@ import { optionComment } from '../../scripts/option-comments.ts';
 import { flagNames, inertFlags, specOf } from '../../src/config/flags.ts';
 import { startEtcd } from '../../src/index.ts';
 
-it('the comments mark exactly the options that have no effect', () => {
+it('the doc comments say that an option has no effect for exactly the options that have none', () => {
   const marked = flagNames.filter((name) => optionComment(name).includes('no effect'));
   expect(new Set(marked)).toEqual(inertFlags);
 });
 
-it('the comments ask for comma-separated text only where the option is a string', () => {
+it("an option's doc comment asks for comma-separated text only if the option is a string", () => {
   const others = flagNames.filter((name) => typeof specOf(name).default !== 'string');
   expect(others.filter((name) => /comma-separated/i.test(optionComment(name)))).toEqual([]);
 });

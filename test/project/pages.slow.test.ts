@@ -88,7 +88,7 @@ async function commandsOf(page: string): Promise<string> {
   return `RELEASE='${await builtRelease('50064bc')}'\n${read(states)}${commands}finish\n`;
 }
 
-describe('each command does what its page says', () => {
+describe('the shell commands succeed and print the documented output in', () => {
   for (const page of withCommands) {
     const needed = PROGRAMS.get(page) ?? [];
     const there = needed.every((name) => spawnSync(name, ['--version']).status === 0);
@@ -108,7 +108,7 @@ describe('each command does what its page says', () => {
   }
 });
 
-it('notices a failing step, and output that is wrong or out of order', async () => {
+it('the runner of documented commands detects a failing command, and wrong or misordered output', async () => {
   const step = (kind: string, text: string) =>
     `1. A step\n\n   \`\`\`${kind}\n   ${text}\n   \`\`\`\n`;
   for (const command of ['false', 'true # exits with code 1']) {
@@ -121,7 +121,7 @@ it('notices a failing step, and output that is wrong or out of order', async () 
   expect(missingOutput(page, 'PASS 2\nFAIL 1')).toEqual(['PASS 2']);
 });
 
-it('runs no command of the recovery page on the real service', () => {
+it('the test of the recovery guide refuses commands that would touch a real etcd service', () => {
   for (const command of [
     'systemctl stop etcd',
     '# On s1\nrm -r /etc/etcd',
@@ -131,7 +131,7 @@ it('runs no command of the recovery page on the real service', () => {
   }
 });
 
-it('pages that are run elsewhere name a test that exists', () => {
+it('every documentation page that this suite skips is assigned to another test file that exists', () => {
   const missing = [...ELSEWHERE].filter(
     ([page, test]) => existsSync(join(ROOT, page)) && !existsSync(join(ROOT, test)),
   );

@@ -42,15 +42,15 @@ function recipesOf(page: string): string[] {
 
 const leaves = (): string[] => readdirSync(cwd).filter((name) => /^(?!ca).*\.crt$/.test(name));
 
-describe.runIf(process.platform === 'linux')('strict verification', () => {
-  it('accepts the certificate of the kit', () => {
+describe.runIf(process.platform === 'linux')('strict X.509 verification', () => {
+  it('accepts the certificate that the test kit generates', () => {
     const { ca, files } = writeCertificate(cwd, 'etcd.example');
     writeFileSync(join(cwd, 'trusted'), ca);
     expectStrict('trusted', [files.certFile]);
     expect(verify('trusted', files.certFile, 'any', '-verify_hostname', 'etcd.example')).toBe('ok');
   });
 
-  it('accepts the certificates of the lab', () => {
+  it('accepts the certificates that the Patroni lab generates', () => {
     const plan = { folder: cwd, nodes: 1, members: 2, isTls: true, firstPort: 12_300 };
     writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, cwd);
     expectStrict('tls/ca.crt', ['tls/etcd1.crt', 'tls/etcd2.crt', 'tls/patroni.crt']);

@@ -50,8 +50,8 @@ function rules(history: History): string[] {
 
 const seen: Omit<WatchRecord, 'events' | 'through'> = { client: 'w', key: 'a', startRevision: 2 };
 
-describe('a valid history', () => {
-  it('passes if any ordering explains the deletions', () => {
+describe('the history checker', () => {
+  it('accepts deletions only if some order of the unacknowledged delete requests explains them', () => {
     const log = [wrote(2, 'b', 'v1'), deleted(3, 'b'), wrote(4, 'a', 'v2'), wrote(5, 'b', 'v3')];
     const operations = [
       op(put('b', 'v1'), ok(2)),
@@ -67,7 +67,7 @@ describe('a valid history', () => {
     expect(rules({ log: again, operations: more })).toEqual(['requested']);
   });
 
-  it('passes if an unacknowledged deletion could also be a lease expiry', () => {
+  it('accepts a deletion that either an unacknowledged request or a lease expiry could have caused', () => {
     const log = [wrote(2, 'a', 'v1', 9n), deleted(3, 'a'), wrote(4, 'a', 'v2'), deleted(5, 'a')];
     const operations = [
       op(put('a', 'v1', 9n), ok(2)),
@@ -77,7 +77,7 @@ describe('a valid history', () => {
     expect(rules({ log, operations })).toEqual([]);
   });
 
-  it('passes with every kind of operation', () => {
+  it('accepts a valid history with every kind of operation', () => {
     const history: History = {
       log: [
         wrote(2, 'a', 'v1'),
@@ -141,7 +141,7 @@ describe('a valid history', () => {
     expect(checkHistory(history)).toEqual([]);
   });
 
-  it('may order concurrent operations either way', () => {
+  it('accepts concurrent operations that take effect in a different order than they began', () => {
     const operations = [
       op(put('a', 'v1'), ok(3), [0, 10]),
       op(put('a', 'v2'), ok(2), [5, 20]),
@@ -153,15 +153,15 @@ describe('a valid history', () => {
   });
 });
 
-describe('the log', () => {
-  it('has no gaps', () => {
+describe('the history checker rejects a change log', () => {
+  it('that skips a revision', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(put('a', 'v2'), ok(4))];
     expect(rules({ log: [wrote(2, 'a', 'v1'), wrote(4, 'a', 'v2')], operations })).toEqual([
       'consecutive',
     ]);
   });
 
-  it('has monotonic revisions', () => {
+  it('whose revisions go backwards', () => {
     const operations = [
       op(put('a', 'v1'), ok(2)),
       op(put('a', 'v2'), ok(3)),
@@ -172,24 +172,24 @@ describe('the log', () => {
   });
 });
 
-describe('an acknowledged write', () => {
-  it('is in the log', () => {
+describe('the history checker rejects an acknowledged write', () => {
+  it('that is missing from the change log', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(put('a', 'v2'), ok(3))];
     expect(rules({ log: [wrote(2, 'a', 'v1')], operations })).toEqual(['acknowledged']);
   });
 
-  it('is at its revision', () => {
+  it('that was applied at a different revision than its response gave', () => {
     const operations = [op(put('a', 'v1'), ok(3)), op(put('a', 'v2'), ok(3), [0, 100])];
     const log = [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v2')];
     expect(rules({ log, operations })).toContain('acknowledged');
   });
 
-  it('has its value', () => {
+  it('that was applied with a different value', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(put('a', 'v2'), unknown, [0, null])];
     expect(rules({ log: [wrote(2, 'a', 'v2')], operations })).toEqual(['acknowledged']);
   });
 
-  it('shares its revision with no other write', () => {
+  it('that shares its revision with another write', () => {
     const operations = [
       op(put('a', 'v1'), ok(2)),
       op(del('a'), ok(3, { deleted: 1 }), [clock + 50, clock + 60]),
@@ -201,19 +201,19 @@ describe('an acknowledged write', () => {
   });
 });
 
-it('a rejected write is never applied', () => {
+it('the history checker reports a write that was refused but applied', () => {
   const operations = [op(put('a', 'v1'), refused)];
   expect(rules({ log: [wrote(2, 'a', 'v1')], operations })).toContain('refused');
 });
 
-describe('a write with unknown outcome', () => {
-  it('is applied at most once', () => {
+describe('the history checker rejects a write with an unknown outcome', () => {
+  it('that is a put and was applied twice', () => {
     const operations = [op(put('a', 'v1'), unknown)];
     const log = [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v1')];
     expect(rules({ log, operations })).toContain('once');
   });
 
-  it('is applied at most once if it deletes', () => {
+  it('that is a delete and was applied twice', () => {
     const operations = [
       op(put('a', 'v1'), ok(2)),
       op(put('a', 'v2'), ok(4)),
@@ -223,7 +223,7 @@ describe('a write with unknown outcome', () => {
     expect(rules({ log, operations })).toEqual(['requested']);
   });
 
-  it('is not applied before it was requested', () => {
+  it('that was applied before it was requested', () => {
     const operations = [op(put('a', 'v1'), ok(2), [0, 5]), op(get('a'), ok(3), [5, 7])];
     const late = op(put('a', 'v2'), unknown, [8, null]);
     const lateDelete = op(del('a'), unknown, [8, null]);
@@ -236,7 +236,7 @@ describe('a write with unknown outcome', () => {
     ).toEqual(['requested']);
   });
 
-  it('is applied as requested', () => {
+  it('that was applied although its compare was false', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(swap('a', 'v0', 'v2'), unknown)];
     expect(rules({ log: [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v2')], operations })).toEqual([
       'requested',
@@ -244,8 +244,8 @@ describe('a write with unknown outcome', () => {
   });
 });
 
-describe('a change that no client requested', () => {
-  it('is not in the log', () => {
+describe('for changes that no client requested, the history checker', () => {
+  it('reports a put or a deletion as a violation', () => {
     expect(rules({ log: [wrote(2, 'a', 'v1')], operations: [] })).toEqual(['requested']);
     const operations = [op(put('a', 'v1'), ok(2))];
     expect(rules({ log: [wrote(2, 'a', 'v1'), deleted(3, 'a')], operations })).toEqual([
@@ -253,28 +253,28 @@ describe('a change that no client requested', () => {
     ]);
   });
 
-  it('is not a lease expiry if a key of the lease remains', () => {
+  it('accepts deletions as a lease expiry only if all keys of the lease are deleted', () => {
     const operations = [op(put('a', 'v1', 7n), ok(2)), op(put('b', 'v2', 7n), ok(3))];
     const log = [wrote(2, 'a', 'v1', 7n), wrote(3, 'b', 'v2', 7n), deleted(4, 'a')];
     expect(rules({ log, operations })).toEqual(['requested']);
     expect(rules({ log: [...log, deleted(4, 'b')], operations })).toEqual([]);
   });
 
-  it('is ignored on keys outside the workload', () => {
+  it('ignores keys outside the workload', () => {
     const isOurs = (key: string): boolean => key === 'a';
     expect(rules({ log: [wrote(2, 'b', 'v1')], operations: [], isOurs })).toEqual([]);
   });
 });
 
-describe('real time', () => {
+describe('the history checker reports a real-time violation', () => {
   const log = [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v2')];
 
-  it('orders writes', () => {
+  it('if sequential writes are applied in reverse order', () => {
     const operations = [op(put('a', 'v2'), ok(3)), op(put('a', 'v1'), ok(2))];
     expect(rules({ log, operations })).toContain('real-time');
   });
 
-  it('forbids stale reads', () => {
+  it('for a stale read, unless the read is serializable', () => {
     const kvs = [{ key: 'a', value: 'v1' }];
     const operations = [
       op(put('a', 'v1'), ok(2)),
@@ -286,7 +286,7 @@ describe('real time', () => {
     expect(rules({ log, operations: stale })).toEqual([]);
   });
 
-  it('does not let a write begin after it was read', () => {
+  it('if a read returns a value whose write began later', () => {
     const kvs = [{ key: 'a', value: 'v2' }];
     const operations = [
       op(put('a', 'v1'), ok(2)),
@@ -297,43 +297,43 @@ describe('real time', () => {
   });
 });
 
-describe('a response', () => {
+describe('the history checker rejects a response', () => {
   const log = [wrote(2, 'a', 'v1'), wrote(3, 'b', 'v2')];
   const writes = [op(put('a', 'v1'), ok(2)), op(put('b', 'v2'), ok(3))];
 
-  it('has the value of its revision', () => {
+  it('with a value that the key did not have at that revision', () => {
     const wrong = op(get('a'), ok(3, { kvs: [{ key: 'a', value: 'v2' }] }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });
 
-  it('has all keys of a range', () => {
+  it('that omits a key of the requested range', () => {
     const wrong = op(get('a', 'z'), ok(3, { kvs: [{ key: 'a', value: 'v1' }] }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });
 
-  it('has the right modRevision', () => {
+  it('with a wrong modRevision', () => {
     const wrong = op(get('a'), ok(3, { kvs: [{ key: 'a', value: 'v1', modRevision: 3 }] }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });
 
-  it('counts what a delete found', () => {
+  it('that counts a nonexistent key as deleted', () => {
     const wrong = op(del('c'), ok(3, { deleted: 1 }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });
 
-  it('evaluates compares against the state before the transaction', () => {
+  it('whose transaction result contradicts the stored state', () => {
     const wrong = op(swap('a', 'v1', 'v3'), ok(3, { succeeded: false }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
     const lost = op(swap('a', 'v1', 'v3'), ok(3, { succeeded: true }));
     expect(rules({ log, operations: [...writes, lost] })).toContain('acknowledged');
   });
 
-  it('does not have a nonexistent revision', () => {
+  it('with a revision that does not exist', () => {
     expect(rules({ log, operations: [...writes, op(get('a'), ok(4))] })).toEqual(['answer']);
   });
 });
 
-describe('a watcher', () => {
+describe('the history checker', () => {
   const log = [wrote(2, 'a', 'v1'), wrote(3, 'b', 'v2'), wrote(4, 'a', 'v3'), deleted(5, 'a')];
   const operations = [
     op(put('a', 'v1'), ok(2)),
@@ -345,26 +345,26 @@ describe('a watcher', () => {
     rules({ log, operations, watches: [{ ...seen, startRevision, events, through }] });
   const [first, , third, fourth] = log as [Event, Event, Event, Event];
 
-  it('sees every event up to its revision', () => {
+  it('accepts a watcher that received every event up to its last revision', () => {
     expect(watched([first, third, fourth], 5)).toEqual([]);
     expect(watched([first], 3)).toEqual([]);
     expect(watched([first, third], 4)).toEqual([]);
   });
 
-  it('has no gap', () => {
+  it('rejects a watcher that missed an event', () => {
     expect(watched([first, fourth], 5)).toEqual(['watch']);
     expect(watched([first], 4)).toEqual(['watch']);
   });
 
-  it('sees nothing twice', () => {
+  it('rejects a watcher that received an event twice', () => {
     expect(watched([first, first, third], 4)).toEqual(['watch']);
   });
 
-  it('sees no event out of order', () => {
+  it('rejects a watcher that received events out of order', () => {
     expect(watched([third, first], 4)).toEqual(['watch']);
   });
 
-  it('sees nothing from before its start, of other keys, or with other values', () => {
+  it('rejects watch events from before the start revision, for other keys or with wrong values', () => {
     expect(watched([first, third], 4, 3)).toEqual(['watch']);
     expect(watched([first, wrote(3, 'b', 'v2'), third], 4)).toEqual(['watch']);
     expect(watched([first, wrote(4, 'a', 'v9')], 4)).toEqual(['watch']);

@@ -23,7 +23,7 @@ it.each([
   ['none', ['hidden', 'plain']],
   [ALONE, ['alone', 'hidden']],
   [LONG, ['both', 'hidden']],
-])('a run with the tag "%s" fails for the skipped tests %j', async (CI_TAG, names) => {
+])('a test run with CI_TAG="%s" fails and names the tests that it should not have skipped: %j', async (CI_TAG, names) => {
   const cwd = await scratch(onTestFinished);
   for (const [name, text] of Object.entries(FILES)) writeFileSync(join(cwd, name), text);
   const env = { PATH: process.env['PATH'], CI_TAG };

@@ -12,7 +12,7 @@ const FAILURE = /^1 unexpected errors:\n.*planted/;
 const HOOK = `--import=data:text/javascript,console.error('${LINE}')`;
 const PLANTED = THIS_BUILD.toSpliced(1, 0, HOOK);
 
-it('an unexpected error fails a single server, even after a clean restart', async () => {
+it('closing a test server throws if it logged an unexpected error, even before a restart', async () => {
   const server = await Server.start({ command: PLANTED });
   try {
     await server.kill();
@@ -22,7 +22,7 @@ it('an unexpected error fails a single server, even after a clean restart', asyn
   }
 });
 
-it('an unexpected error in one member fails a cluster, and all members are removed', async () => {
+it('closing a test cluster throws if a member logged an unexpected error, and cleans up all members', async () => {
   const addresses = await freeAddresses(2);
   const members = addresses.map((one, i) => ({ ...one, command: i ? PLANTED : THIS_BUILD }));
   const cluster = await ProcessCluster.of(members).start();
@@ -32,7 +32,7 @@ it('an unexpected error in one member fails a cluster, and all members are remov
   );
 });
 
-it.runIf(process.platform === 'linux')('an unexpected error fails the cluster suite', async () => {
+it.runIf(process.platform === 'linux')('withCluster() rejects if a member logs an unexpected error', async () => {
   const program = { label: 'planted', command: PLANTED, version: '' };
   const run = withCluster({ ctl: '' }, (cluster) => cluster.bootstrap([program]));
   await expect(run).rejects.toThrow(FAILURE);
@@ -43,13 +43,13 @@ it.each([
   ['on stdout', `console.log('${LINE}')`],
   ['in an unterminated last line', `process.stderr.write('${LINE}')`],
   ['before the retained part of the log', `console.error('${LINE}' + '\\n-'.repeat(2 ** 20))`],
-])('finds an unexpected error %s', async (_, script) => {
+])('closing a test process throws if it logged an unexpected error %s', async (_, script) => {
   const program = new Program([process.execPath, '--eval', script]);
   await program.end();
   await expect(program.close()).rejects.toThrow(FAILURE);
 });
 
-it('a server that has exited is not ready, and cannot be killed', async () => {
+it('start() and kill() of a test server reject if its process exits at startup', async () => {
   const server = await testServer({ flags: ['--heartbeat-interval=0'] });
   await expect(server.start()).rejects.toThrow(/is not ready.*--heartbeat-interval must be/s);
   await expect(server.kill()).rejects.toThrow('is not running');

@@ -21,9 +21,9 @@ async function started(delayMs: number, script: string) {
   return { disk, program };
 }
 
-describe.runIf(process.platform === 'linux')('a slow disk', () => {
+describe.runIf(process.platform === 'linux')('the slow-disk test helper', () => {
   it.each(['fsyncSync(fd)', 'fdatasyncSync(fd)', 'fdatasync(fd, () => {})'])(
-    'delays and counts %s',
+    'delays and counts a call of %s',
     async (call) => {
       const timer = "const t = Date.now(); process.on('exit', () => console.log(Date.now() - t));";
       const { disk, program } = await started(300, `${timer} fs.${call}`);
@@ -33,7 +33,7 @@ describe.runIf(process.platform === 'linux')('a slow disk', () => {
     },
   );
 
-  it('hangs until it is released, and counts no sync that did not wait', async () => {
+  it('blocks an fsync until the delay is lifted, and counts only the delayed fsyncs', async () => {
     const { disk, program } = await started(Infinity, 'fs.fsyncSync(fd); fs.fsyncSync(fd)');
     await expect.poll(() => disk.delayedSyncs).toBe(1);
     expect(program.isRunning).toBe(true);

@@ -52,7 +52,7 @@ async function spanOf(page: Page, lane: string, bar: string): Promise<number[]> 
   );
 }
 
-it('shows the verdict, and roles, faults and lost writes where they happened', async () => {
+it("the lab's HTML report shows the verdict, and places roles, faults and lost writes on the timeline", async () => {
   const { page, requests } = await open(splitBrain());
   expect(await page.locator('header > *').allInnerTexts()).toEqual([
     'FAIL made-up',
@@ -74,7 +74,7 @@ it('shows the verdict, and roles, faults and lost writes where they happened', a
   expect(requests).toEqual([]);
 });
 
-it('shows an outage, also on a phone', async () => {
+it("the lab's HTML report shows an outage on the timeline, and fits a phone screen", async () => {
   const record = recordOf(FAILOVER);
   const { page } = await open(resultOf(record, finalOf(record, 'pg2'), EXPECT), PHONE);
   expect(await page.title()).toBe('PASS made-up');
@@ -83,7 +83,7 @@ it('shows an outage, also on a phone', async () => {
   expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(PHONE.viewport.width);
 });
 
-it('shows text from logs, scenarios and configurations as text', async () => {
+it("the lab's HTML report escapes markup in logs, scenarios and configurations", async () => {
   const text = `${HOSTILE}\0\x1b\u202e${'x'.repeat(2000)}`;
   const shown = text.replace('\0\x1b\u202e', '\ufffd'.repeat(3));
   const { page, requests } = await open({
@@ -138,7 +138,7 @@ it('the JUnit report is well-formed, and lists a failed run or unknown result as
   ]);
 });
 
-it('shows the findings, tables, change and timelines of a check, also on a phone', async () => {
+it("the Patroni check's HTML report shows findings, advice and timelines, and fits a phone screen", async () => {
   const changes = [{ path: 'watchdog', kind: 'added', reason: HOSTILE }] as const;
   const affects = { hang: ['one-primary'] };
   const readings = [

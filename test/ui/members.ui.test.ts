@@ -32,7 +32,7 @@ async function expectShown(page: Page, state: RegExp, tolerance: string, unreach
     .toEqual([expect.stringMatching(state), tolerance, unreachable]);
 }
 
-it('follows crashes, a restart and a partition', { timeout: 120_000 }, async () => {
+it("the web UI updates the cluster's health after crashes, a restart and a partition", { timeout: 120_000 }, async () => {
   await using cluster = await built.startCluster(3, { extUi: true, behaveAs: '3.7' });
   const page = await open(cluster.member('m1').clientUrls[0]);
   await expectShown(page, /healthy/, '1 failure is tolerated.', []);
@@ -57,7 +57,7 @@ it('the web UI of a follower shows the cluster as degraded when the other follow
   await expectShown(page, /degraded/, 'No further failure is tolerated.', [other?.name]);
 });
 
-it('ignores a learner in the fault tolerance, and shows "unknown" without metrics', async () => {
+it('the web UI does not count a learner toward fault tolerance, and shows "unknown" if /metrics fails', async () => {
   await using cluster = await built.startCluster(3, { extUi: true, behaveAs: '3.7' });
   await cluster.crash((await cluster.addMember({ isLearner: true })).name);
   const page = await open(cluster.member('m1').clientUrls[0]);
@@ -74,7 +74,7 @@ async function expectAlerts(page: Page, texts: readonly string[]): Promise<void>
 
 const NO_QUORUM = 'This member has no quorum. It cannot reach m2, m3.';
 
-it('opens without a quorum, names the missing members, and shows the keys once they return', async () => {
+it('the web UI loads without a quorum, names the missing members, and shows keys once a quorum is back', async () => {
   await using cluster = await built.startCluster(3, { extUi: true, seed: { kept: '1' } });
   await cluster.crash('m2');
   await cluster.crash('m3');
@@ -87,7 +87,7 @@ it('opens without a quorum, names the missing members, and shows the keys once t
   await expectAlerts(page, []);
 });
 
-it('keeps a login without a quorum, and says why a new one must wait', async () => {
+it('without a quorum, the web UI keeps a user logged in, and explains that a new login needs a quorum', async () => {
   await using cluster = await built.startCluster(3, { extUi: true, auth: true });
   await cluster.client.auth.addUser('app', 'secret');
   const page = await open(cluster.member('m1').clientUrls[0]);
@@ -105,7 +105,7 @@ it('keeps a login without a quorum, and says why a new one must wait', async () 
   await expectAlerts(page, ['This member has no leader. Logging in needs a quorum.']);
 });
 
-it('shows one error and no leader while its own member is down', async () => {
+it('the web UI shows one error and no leader while the member that serves it is down', async () => {
   await using cluster = await built.startCluster(3, { extUi: true });
   const { name, clientUrls } = await cluster.leader();
   const page = await open(clientUrls[0]);

@@ -22,7 +22,7 @@ afterEach(async () => {
   await shown.client.delete({ prefix: '' });
 });
 
-it('shows a key, its history, and live updates from other clients', async () => {
+it('the web UI shows a key, its history, and live updates from other clients', async () => {
   const { client } = shown;
   await client.put('app/config', '{"port":1,"id":12345678901234567890}');
   await client.put('app/config', '{"port":2,"id":12345678901234567890}');
@@ -49,7 +49,7 @@ it('shows a key, its history, and live updates from other clients', async () => 
   await page.getByText('This key does not exist.').waitFor();
 });
 
-it('works with only the keyboard', async () => {
+it('the web UI works with only the keyboard', async () => {
   await shown.client.put('a/first', 'one');
   await shown.client.put('b', 'two');
   const page = await shown.open();
@@ -85,7 +85,7 @@ it('works with only the keyboard', async () => {
   await expect.poll(() => page.getByRole('treeitem').allTextContents()).toEqual(['b']);
 });
 
-it('does not silently overwrite a concurrent change', async () => {
+it('the web UI does not silently overwrite a concurrent change', async () => {
   const { client } = shown;
   await client.put('shared', 'theirs');
   const page = await shown.open('keys/shared');
@@ -107,7 +107,7 @@ it('does not silently overwrite a concurrent change', async () => {
   expect(await client.get('shared')).toBe(null);
 });
 
-it('preserves line breaks and binary values when editing', async () => {
+it('the web UI preserves line breaks and binary values when editing', async () => {
   const { client } = shown;
   const page = await shown.open();
   const values = { dos: 'a\r\nb', mixed: 'a\r\nb\nc', bytes: Buffer.from([0xff, 0x0a]) };
@@ -128,7 +128,7 @@ it('preserves line breaks and binary values when editing', async () => {
   expect(await page.getByLabel(/^Value/).inputValue()).toBe('begun');
 });
 
-it('reports an unreachable member, and recovers when it is back', async () => {
+it('the web UI reports an unreachable member, and recovers when it is back', async () => {
   await shown.client.put('a', 'b');
   const page = await shown.open();
   await page.getByRole('treeitem', { name: 'a' }).waitFor();
@@ -140,7 +140,7 @@ it('reports an unreachable member, and recovers when it is back', async () => {
   await page.getByRole('treeitem', { name: 'later' }).waitFor();
 });
 
-it('shows a key that is written before the first status arrives', async () => {
+it('the web UI shows a key that is written while its first status request is pending', async () => {
   await shown.client.put('a', 'b');
   const page = await shown.open();
   const held: Route[] = [];
@@ -154,7 +154,7 @@ it('shows a key that is written before the first status arrives', async () => {
   await page.getByRole('treeitem', { name: 'later' }).waitFor();
 });
 
-it('shows "Waiting for a change" only once it watches, and misses none when it reconnects', async () => {
+it('the web UI shows "Waiting for a change" only once its watch is open, and misses no event on reconnect', async () => {
   const page = await shown.open();
   const sockets: WebSocketRoute[] = [];
   const requests: string[] = [];
@@ -182,7 +182,7 @@ it('shows "Waiting for a change" only once it watches, and misses none when it r
   await page.getByText('meanwhile').waitFor();
 });
 
-it('follows a key that was last modified before the compaction, on one watch', async () => {
+it('the web UI live-updates a key last modified before a compaction, without a compacted-watch error', async () => {
   const { client } = shown;
   await client.put('old', 'first');
   await client.put('other', '1');
@@ -199,7 +199,7 @@ it('follows a key that was last modified before the compaction, on one watch', a
   expect(received.join()).not.toContain('compact_revision');
 });
 
-describe('with users', () => {
+describe('with auth enabled, the web UI', () => {
   const SECRET = /secret/;
   let guarded: Shown;
 
@@ -293,7 +293,7 @@ describe('with users', () => {
   });
 });
 
-it('renders keys and values as text, never as HTML', async () => {
+it('the web UI renders keys and values as text, never as HTML', async () => {
   const { client } = shown;
   const attack = `<img src=x onerror="document.title='run'"><script>document.title='run'</script>`;
   const lease = await client.lease(60);
@@ -326,7 +326,7 @@ it('renders keys and values as text, never as HTML', async () => {
   await lease.revoke();
 });
 
-it('shows the cluster, its request rates and its problems', async () => {
+it('the web UI shows the cluster, its request rates and its problems', async () => {
   const { client } = shown;
   const [member] = await client.cluster.members();
   const page = await shown.open('cluster');
@@ -345,7 +345,7 @@ it('shows the cluster, its request rates and its problems', async () => {
   for (const alarm of await client.maintenance.alarms()) await client.maintenance.disarm(alarm);
 });
 
-it('lists leases with their TTLs, and revokes them', async () => {
+it('the web UI lists leases with their TTLs, and revokes them', async () => {
   const { client } = shown;
   const lease = await client.lease(600);
   await client.put('session', 'x', { lease });
@@ -360,7 +360,7 @@ it('lists leases with their TTLs, and revokes them', async () => {
   expect(await client.get('session')).toBe(null);
 });
 
-it('fits on a phone', async () => {
+it('the web UI fits on a phone', async () => {
   const key = `long/${'name-'.repeat(30)}`;
   await shown.client.put(key, 'x'.repeat(500));
   const page = await shown.open('', PHONE);

@@ -13,7 +13,7 @@ import { freePort } from '../support/ports.ts';
 import { testServer } from '../support/server.ts';
 import { launch } from './browser.ts';
 
-it('works over TLS, even if --cors lists only other origins', async () => {
+it('the web UI works over TLS, even if --cors lists only other origins', async () => {
   const folder = await mkdtemp(join(tmpdir(), 'etcd-ui-tls-'));
   const authority = new Authority('authority', { folder });
   const { certFile, keyFile } = authority.issue({ names: ['127.0.0.1'] });
@@ -40,7 +40,7 @@ it('works over TLS, even if --cors lists only other origins', async () => {
   }
 });
 
-it("logs in with the browser's certificate, which pages of other origins cannot use", async () => {
+it("the web UI logs in with the browser's certificate, which pages of other origins cannot use", async () => {
   const folder = await mkdtemp(join(tmpdir(), 'etcd-ui-tls-'));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
   const authority = new Authority('authority', { folder });

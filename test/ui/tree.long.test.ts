@@ -47,7 +47,7 @@ afterAll(async () => {
   await browser.close();
 });
 
-it('loads and renders only the visible part of 100 000 keys, in short tasks', async () => {
+it('the web UI loads and renders only the visible part of 100 000 keys, in short tasks', async () => {
   const page = await shown.open();
   let ranges = 0;
   page.on('request', (request) => {

@@ -52,7 +52,7 @@ describe('snapshot status and restore', () => {
     }
   });
 
-  it('status accepts a file without a hash on request', async () => {
+  it('status accepts a snapshot without a hash if --skip-hash-check is set', async () => {
     const path = newPath('copied.db');
     writeFileSync(path, readFileSync(backup).subarray(0, -32));
     const expected = await utl('snapshot', 'status', backup);
@@ -62,7 +62,7 @@ describe('snapshot status and restore', () => {
     });
   });
 
-  it('work in etcdctl', async () => {
+  it('are available as etcdctl subcommands', async () => {
     const dataDir = newPath();
     const { stdout } = await runCommand(etcdctl, ['snapshot', 'status', backup]);
     expect(stdout).toMatch(/^[0-9a-f]+, 2, \d+, \d+ kB\n$/);
@@ -82,7 +82,7 @@ describe('an unknown subcommand', () => {
   it.each<[string, Program]>([
     ['etcdctl', etcdctl],
     ['etcdutl', etcdutl],
-  ])('fails in %s', async (_, program) => {
+  ])('makes %s exit with 1 in every command group', async (_, program) => {
     for (const path of groups(program)) {
       const endings = [['nosuch'], ['nosuch', '--help'], ['--', 'nosuch'], ['']];
       for (const words of [
@@ -96,13 +96,13 @@ describe('an unknown subcommand', () => {
     }
   });
 
-  it.each(['', 'member', 'user', 'role', 'auth'])('fails in the v2 etcdctl %s', async (group) => {
+  it.each(['', 'member', 'user', 'role', 'auth'])('makes the v2 etcdctl exit with 1 in the command group "%s"', async (group) => {
     const words = [group, 'nosuch'].filter((word) => word !== '');
     expect(await executeV2(words, { out() {}, err() {} })).toBe(1);
   });
 
   it.each(['', 'lab', 'lab patroni', 'gateway', 'grpc-proxy'])(
-    'fails in etcd-node %s',
+    'makes etcd-node exit with an error in the command group "%s"',
     async (group) => {
       const words = `${group} nosuch`.trim().split(' ');
       const program = new Process([process.execPath, 'dist/etcd.js', ...words]);
@@ -120,8 +120,8 @@ describe('an unknown subcommand', () => {
   });
 });
 
-describe('migrate --to-etcd with v2 keys that no etcd could serve', () => {
-  it.each(['the backend', 'the WAL only'])('refuses if they are in %s', async (place) => {
+describe('migrate --to-etcd', () => {
+  it.each(['the backend', 'the WAL only'])('requires --force to drop v2 keys that are stored in %s', async (place) => {
     const dataDir = newPath();
     await (await startEtcd({ dataDir })).close();
     const earlier = copyOf(join(dataDir, DB));

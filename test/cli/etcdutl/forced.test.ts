@@ -27,7 +27,7 @@ async function forced(removed: 'survivor' | 'learner'): Promise<string> {
 }
 
 it.each(['survivor', 'learner'] as const)(
-  "verifies, salvages and restores a forced member's data after the removal of the %s",
+  'verify, salvage and restore work after --force-new-cluster on a WAL that removes the %s',
   async (who) => {
     const dataDir = await forced(who);
     expect((await utl('verify', dataDir)).code).toBe(0);
@@ -39,13 +39,13 @@ it.each(['survivor', 'learner'] as const)(
   },
 );
 
-it('rebuilds a lost backend from the WAL', async () => {
+it('a member rebuilds a deleted backend from the WAL after --force-new-cluster', async () => {
   const dataDir = await forced('learner');
   rmSync(join(dataDir, DB), { recursive: true });
   expect(await keysAfterStart({ dataDir })).toEqual({ key: 'kept' });
 });
 
-it('does not rebuild the backend from a WAL in which the survivor is removed', async () => {
+it('after --force-new-cluster, a member refuses to rebuild its backend from a WAL with its own removal', async () => {
   const dataDir = await forced('survivor');
   rmSync(join(dataDir, DB), { recursive: true });
   await expect(keysAfterStart({ dataDir })).rejects.toThrow('It cannot be repaired');

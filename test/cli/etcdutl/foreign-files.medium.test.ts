@@ -69,7 +69,7 @@ it('a member follows symlinks to its data and WAL directories', async () => {
   ]);
 });
 
-it('a Unix socket does not replace a file', async ({ skip }) => {
+it('a member refuses to listen on a Unix socket path that is a regular file, and keeps the file', async ({ skip }) => {
   skip(!IS_POSIX);
   const path = newPath('socket');
   const check = plant(path);
@@ -77,7 +77,7 @@ it('a Unix socket does not replace a file', async ({ skip }) => {
   check();
 });
 
-it('a restore writes through links, and removes only its own files if it fails', async () => {
+it('snapshot restore follows symlinked directories, and removes only its own files if it fails', async () => {
   const [data, wal] = [newDirectory(), newDirectory()];
   const [dataDir, walDir] = [linkTo(data), linkTo(wal)];
   const check = plant(join(`${walDir}.tmp`, 'file'));
@@ -89,13 +89,13 @@ it('a restore writes through links, and removes only its own files if it fails',
   check();
 });
 
-it('a restore keeps a link whose target is missing', async () => {
+it('snapshot restore fails if the data directory is a dangling symlink, and keeps the symlink', async () => {
   const dataDir = linkTo(newPath());
   expect((await utl('snapshot', 'restore', origin, '--data-dir', dataDir)).code).toBe(1);
   expect(lstatSync(dataDir).isSymbolicLink()).toBe(true);
 });
 
-it('a migration and a takeover keep an earlier db.old', async () => {
+it("converting a data directory to etcd's format and back does not overwrite an existing db.old", async () => {
   const dataDir = copyOf(origin);
   const check = plant(join(dataDir, `${DB}.old`));
   expect((await utl('migrate', '--to-etcd', dataDir)).stderr).toContain('db.old.2');

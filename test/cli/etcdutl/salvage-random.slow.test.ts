@@ -153,7 +153,7 @@ it.each<Shape>([
   // Enough for an index checkpoint.
   ...(CASES > 10 ? [{ compacts: false, isBehind: true, restoredKeys: 21_000 }] : []),
 ])(
-  'salvage reports every difference that random damage causes: %o',
+  'salvage reports all data that random file damage loses or changes (store setup: %o)',
   { timeout: 300_000 + 2000 * CASES },
   async (shape) => {
     const random = seededRandom(SEED);

@@ -72,8 +72,8 @@ function zero(dataDir: string, text: string | Buffer, bytes: number): void {
   }
 }
 
-describe('a damaged value', () => {
-  it('is reported as a lost key, and is not replaced by an older value', async () => {
+describe('salvage of a backend with a damaged value', () => {
+  it('reports the key as lost, and does not fall back to an older value', async () => {
     const dataDir = await restoredAfter(fill);
     flipBit(join(dataDir, DB), CURRENT);
     const [before, path, target] = [stateOf(dataDir), newPath('out.db'), newPath()];
@@ -100,14 +100,14 @@ describe('a damaged value', () => {
     expect((await outcome(dataDir, '--keep-uncertain')).keys).toEqual({ before: '1', after: '2' });
   });
 
-  it('causes no loss if it was overwritten', async () => {
+  it('loses nothing if a later write replaced that value', async () => {
     const dataDir = await restoredAfter(fill);
     flipBit(join(dataDir, DB), OLD);
     const keys = { before: '1', large: CURRENT, after: '2' };
     expect(await outcome(dataDir)).toEqual({ keys, listed: [] });
   });
 
-  it('causes no loss if the WAL has every entry', async () => {
+  it('loses nothing if the WAL has every entry', async () => {
     const dataDir = newPath();
     await live(dataDir, fill);
     flipBit(join(dataDir, DB), CURRENT);
@@ -115,7 +115,7 @@ describe('a damaged value', () => {
     expect(await outcome(dataDir)).toEqual({ keys, listed: [] });
   });
 
-  it('is not taken from a WAL that disagrees with the backend', async () => {
+  it('does not take the value from a WAL that disagrees with the backend', async () => {
     const [dataDir, other] = [newPath(), newPath()];
     await live(dataDir, fill);
     await live(other, async (client) => {
@@ -127,7 +127,7 @@ describe('a damaged value', () => {
     expect(await outcome(dataDir)).toEqual({ keys, listed: ['lost key large'] });
   });
 
-  it('makes older keys uncertain if its key cannot be identified', async () => {
+  it('reports all older keys as uncertain if it cannot tell which key was damaged', async () => {
     const dataDir = await restoredAfter(fill);
     const file = `${flipBit(join(dataDir, DB), CURRENT)}`;
     writeFileSync(file, readFileSync(file).subarray(0, -CURRENT.length));
@@ -138,8 +138,8 @@ describe('a damaged value', () => {
   });
 });
 
-describe('a damaged table', () => {
-  it('loses nothing to one flipped bit', async () => {
+describe('salvage of a damaged LevelDB table', () => {
+  it('loses no data if only one bit is flipped', async () => {
     const dataDir = await restoredAfter((client) => client.put('key', 'a small value'));
     expect(flipBit(join(dataDir, DB), 'a small value')).toMatch(/\.ldb$/);
     expect(await outcome(dataDir)).toEqual({ keys: { key: 'a small value' }, listed: [] });
@@ -160,7 +160,7 @@ describe('a damaged table', () => {
     expect(await outcome(dataDir)).toEqual({ keys: { later: '1' }, listed });
   });
 
-  it('causes no unreported loss if only the tables of a restored backup remain', async () => {
+  it('reports every loss if all data files written since a restore are missing', async () => {
     const dataDir = await restoredAfter(fill);
     const isData = (name: string): boolean => /\.(ldb|log)$/.test(name);
     const restored = [...filesIn(join(dataDir, DB))].filter(([name]) => name.endsWith('.ldb'));
@@ -175,7 +175,7 @@ describe('a damaged table', () => {
     expect(unreported(expected, await salvaged(dataDir))).toEqual([]);
   });
 
-  it('names every lost key that the index checkpoint knows', async () => {
+  it('names every lost key that is listed in the index checkpoint', async () => {
     const dataDir = await restoredAfter(async ({ rpc }) => {
       for (let from = 0; from < 21_000; from += 125) {
         const success = Array.from({ length: 125 }, (_, i) => ({
@@ -218,8 +218,8 @@ describe('a damaged table', () => {
   });
 });
 
-describe('entries that the backend has not applied', () => {
-  it('are applied, unless they depend on a lost key', async () => {
+describe('salvage of WAL entries that the backend has not applied', () => {
+  it('applies them, unless they depend on a lost key', async () => {
     const dataDir = await restoredAfter(fill);
     await onlyInWal(dataDir, async (client) => {
       await client.delete('before');
@@ -238,7 +238,7 @@ describe('entries that the backend has not applied', () => {
     expect(await outcome(dataDir)).toEqual({ keys, listed: ['uncertain key after'] });
   });
 
-  it('make their keys uncertain if they read a negative revision and history is lost', async () => {
+  it("reports a transaction's key as uncertain if it reads a negative revision and history is damaged", async () => {
     const dataDir = await restoredAfter(fill);
     const key = Buffer.from('after');
     await onlyInWal(dataDir, ({ rpc }) =>
@@ -253,7 +253,7 @@ describe('entries that the backend has not applied', () => {
     expect((await outcome(dataDir)).listed).toEqual(['uncertain key after']);
   });
 
-  it('make every key uncertain if one of them is damaged, unlike an applied one', async () => {
+  it('reports every key as uncertain if one such entry is damaged, but ignores damage to an applied entry', async () => {
     const dataDir = newPath();
     await live(dataDir, (client) => client.put('applied', OLD));
     await onlyInWal(dataDir, async (client) => {
@@ -273,7 +273,7 @@ describe('entries that the backend has not applied', () => {
   it.each([
     ['count on a single member', false, { keys: { key: 'newer' }, listed: [] }],
     ['are uncertain in a cluster', true, { keys: {}, listed: ['uncertain key key'] }],
-  ])('beyond the recorded commit index %s', async (_, hasPeer, expected) => {
+  ])('decides that entries beyond the recorded commit index %s', async (_, hasPeer, expected) => {
     const dataDir = newPath();
     await live(dataDir, async (client) => {
       await client.put('key', 'older');
@@ -304,10 +304,10 @@ describe('entries that the backend has not applied', () => {
   });
 });
 
-describe('everything that lost entries could have changed is listed', () => {
+describe('salvage with lost WAL entries', () => {
   const KINDS = 'key,lease,user,role,member,alarm,auth,v2 key,compaction,version'.split(',');
 
-  it.each(['on', 'off'])('without a WAL, and with authentication %s', async (auth) => {
+  it.each(['on', 'off'])('reports every kind of state as uncertain if the WAL is missing and authentication is %s', async (auth) => {
     const dataDir = newPath();
     await live(dataDir, async ({ rpc }) => {
       await rpc.userAdd({ name: 'root', options: { noPassword: true } });
@@ -324,7 +324,7 @@ describe('everything that lost entries could have changed is listed', () => {
     );
   });
 
-  it('by name, for readable entries after a damaged one', async () => {
+  it('reports a compaction and a membership change after a damaged entry as uncertain', async () => {
     const dataDir = await restoredAfter(fill);
     await onlyInWal(dataDir, async (client) => {
       await client.compact((await client.put('damaged', OLD)).revision);
@@ -336,7 +336,7 @@ describe('everything that lost entries could have changed is listed', () => {
   });
 });
 
-it('lists v2 keys, which it does not save', async () => {
+it('salvage reports v2 keys as lost', async () => {
   const dataDir = newPath();
   await live(dataDir, (_, etcd) => v2(etcd.clientUrls.join(), 'PUT /keys/old?value=1'), {
     enableV2: true,
@@ -344,7 +344,7 @@ it('lists v2 keys, which it does not save', async () => {
   expect((await outcome(dataDir)).listed).toEqual(['lost v2 key /old']);
 });
 
-it('refuses a running member, an existing file and a file in its source', async () => {
+it('salvage refuses a running member, and an output file that exists or is inside the data directory', async () => {
   const [dataDir, taken] = [newPath(), newPath()];
   writeFileSync(taken, 'a backup');
   const running = await live(dataDir, () => utl('salvage', dataDir, newPath(), '--timeout=1ms'));
@@ -361,7 +361,7 @@ it('refuses a running member, an existing file and a file in its source', async 
   expect(readFileSync(taken, 'utf8')).toBe('a backup');
 });
 
-it('notices that the backend and the WAL are both older than the recorded digest', async () => {
+it('salvage reports a key as uncertain if the backend and the WAL are both older than the digest file', async () => {
   const dataDir = await restoredAfter(fill);
   const old = copyOf(dataDir);
   await live(dataDir, (client) => client.put('after', 'changed'));

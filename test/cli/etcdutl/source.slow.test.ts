@@ -80,7 +80,7 @@ it('verify exits with 1 for damage and with 2 if it cannot check', async () => {
 });
 
 describe.runIf(isRoot)('as root', () => {
-  it.each(['defrag --data-dir', 'migrate --to-etcd'])('%s keeps the owner', async (words) => {
+  it.each(['defrag --data-dir', 'migrate --to-etcd'])('etcdutl %s preserves the owner of the data files', async (words) => {
     const dataDir = copyOf(origin);
     const paths = () => readdirSync(dataDir, { recursive: true, encoding: 'utf8' });
     for (const path of paths()) chownSync(join(dataDir, path), OWNER, OWNER);

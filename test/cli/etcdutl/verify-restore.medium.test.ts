@@ -126,7 +126,7 @@ describe('verify and migrate --to-etcd', () => {
   it.each([
     [DB, 'start the member, so that it rebuilds its backend'],
     ['member/wal', 'is truncated or lost'],
-  ])('refuse a stale %s', async (part, reason) => {
+  ])('refuse a data directory in which %s was replaced by an older copy', async (part, reason) => {
     const dataDir = await copyOf();
     const etcd = await startEtcd({ dataDir, snapshotCount: 2 });
     for (let i = 0; i < 10; i++) await etcd.client.put('later', `${i}`);
@@ -143,7 +143,7 @@ describe('verify and migrate --to-etcd', () => {
   });
 });
 
-it('snapshot status points to verify for a backend directory', async () => {
+it('snapshot status suggests etcdutl verify if it is given a backend directory', async () => {
   expect((await run('snapshot', 'status', await copyOf(DB))).text).toContain('etcdutl verify');
 });
 
@@ -155,7 +155,7 @@ describe('snapshot restore', () => {
     await expect(restored(copy, '--skip-hash-check')).rejects.toThrow('corrupt');
   });
 
-  it('includes the writes that are only in the WAL of a data directory, or says why not', async () => {
+  it('includes writes that are only in the WAL, and warns if no WAL is available', async () => {
     const dataDir = await copyOf();
     await appendToWal(dataDir, [putEntry('acknowledged', 'yes')]);
     const target = () => `--data-dir=${join(root, `${++count}`)}`;
@@ -169,7 +169,7 @@ describe('snapshot restore', () => {
     expect((await restored(dataDir)).keys).toEqual(dumps.get(LATEST));
   });
 
-  it.each([COMPACTED, 5, LEASED, 7, LATEST])('restores revision %i', async (revision) => {
+  it.each([COMPACTED, 5, LEASED, 7, LATEST])('with --revision=%i restores the keys and leases as of that revision', async (revision) => {
     expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({
       keys: dumps.get(revision),
       revision,
@@ -177,7 +177,7 @@ describe('snapshot restore', () => {
     });
   });
 
-  it('rewinds a bbolt file, and bumps from the latest revision in it', async () => {
+  it("restores an earlier revision of a bbolt file, and adds --bump-revision to the file's latest revision", async () => {
     const dir = await copyOf();
     await run('migrate', '--to-etcd', dir);
     const flags = ['--skip-hash-check', '--revision=5', '--bump-revision=100', '--mark-compacted'];
@@ -191,7 +191,7 @@ describe('snapshot restore', () => {
     [1, 'is compacted; the oldest is 4'],
     [COMPACTED - 1, 'is compacted; the oldest is 4'],
     [LATEST + 1, 'is in the future; the latest is 8'],
-  ])('refuses revision %i', async (revision, reason) => {
+  ])('rejects --revision=%i, which is compacted or in the future', async (revision, reason) => {
     await expect(restored(await copyOf(DB), `--revision=${revision}`)).rejects.toThrow(reason);
   });
 });

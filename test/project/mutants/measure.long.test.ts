@@ -43,7 +43,7 @@ async function measured(tests: string, changes: string[], more: Partial<Measurem
   return { code, lines };
 }
 
-it('classifies mutants as caught, timed out, survived or unreached, and fails on the last two', async () => {
+it('the mutation tester classifies mutants as caught, timed out, survived or unreached, and fails on the last two', async () => {
   const changes = ['n > 10 -> true', 'n-- -> n++', 'n > 10 -> n >= 10', `'text' -> ""`];
   const { code, lines } = await measured(TESTS, changes);
   expect(lines.slice(1, 5).map((line) => line.slice(0, 11).trim())).toEqual([
@@ -64,30 +64,30 @@ it('classifies mutants as caught, timed out, survived or unreached, and fails on
   ]);
 });
 
-it('refuses to run if a test fails without a mutant', async () => {
+it('the mutation tester refuses to run if a test fails without a mutant', async () => {
   const broken = `${TESTS} it('is broken', () => expect(1).toBe(2));`;
   await expect(measured(broken, ['n > 10 -> true'])).rejects.toThrow(
     'src/a.test.ts fails without a mutant: is broken',
   );
 });
 
-it('does not count a test that fails only because another was left out', async () => {
+it('the mutation tester does not count a mutant as caught by a test that fails without the mutant too', async () => {
   const dependent = `let count = 0; it('first', () => count++); it('second', () => expect(isLarge(20) && count).toBe(1));`;
   const { lines } = await measured(dependent, ['n > 10 -> n >= 10']);
   expect(lines[1]).toMatch(/^survived .* failed without it too$/);
 });
 
-it('goes on after a mutant that crashes its process', async () => {
+it('the mutation tester continues after a mutant crashes the test process', async () => {
   const crashing = `it('aborts', () => isLarge(1) && process.kill(process.pid, 'SIGABRT'));`;
   const { lines } = await measured(crashing, ['n > 10 -> true', 'n > 10 -> n >= 10']);
   expect(lines.at(-2)).toBe('caught: 1, timeout: 0, survived: 1, not reached: 0, equivalent: 0');
 });
 
-it('stops at its deadline without a result', async () => {
+it('the mutation tester stops at its deadline without a result', async () => {
   expect((await measured(TESTS, ['n > 10 -> true'], { deadlineMs: 0 })).code).toBe(75);
 });
 
-it('draws the same sample for a seed, and disjoint ones for others', () => {
+it('the mutation tester samples the same mutants for the same seed, and disjoint sets for different seeds', () => {
   const all = Array.from({ length: 1000 }, (_, i) => ({ id: i.toString(16) }) as Mutant);
   expect(sample(all.toReversed(), 1, 20)).toEqual(sample(all, 1, 20));
   expect(new Set([1, 2, 3].flatMap((seed) => sample(all, seed, 20))).size).toBe(60);
