@@ -66,8 +66,8 @@ async function expectSameUsers(cluster: Cluster): Promise<void> {
   expect(answers[0]).toContain('"users":["root","u"]');
 }
 
-describe.each(etcd)('with $label', (other) => {
-  it('shares users, passwords and tokens', { timeout: TEST_MS_MAX }, async () => {
+describe.each(etcd)('in a mixed cluster with $label', (other) => {
+  it('all members accept the same users, passwords and tokens', { timeout: TEST_MS_MAX }, async () => {
     await withCluster({ ctl, flags: ['--snapshot-count=100'] }, async (cluster) => {
       const host = { ...other };
       await cluster.bootstrap([host, host]);

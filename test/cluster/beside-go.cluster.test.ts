@@ -45,7 +45,7 @@ describe('beside Go members with 110 000 keys', () => {
     return { leader, follower, ours, hashes };
   }
 
-  it('a snapshot, a restart and a crash cause no hash request and no alert', () =>
+  it('our member requests no hash and raises no alert after a snapshot, a restart or a crash', () =>
     withCluster({ ctl, flags }, async (cluster) => {
       const { leader, ours, hashes } = await large(cluster);
       await cluster.fill(leader, 600);
@@ -65,7 +65,7 @@ describe('beside Go members with 110 000 keys', () => {
       expect(new Set(lines.map((line) => line.split(', ')[1])).size).toBe(1);
     }));
 
-  it('only the follower is asked for a hash after all members are restored', () =>
+  it('our member requests a hash only from the Go follower after all members are restored', () =>
     withCluster({ ctl, flags }, async (cluster) => {
       const { leader, follower, ours } = await large(cluster);
       const backup = `${leader.dataDir}.db`;
@@ -103,7 +103,7 @@ describe('with authentication', () => {
     return postJson(member, path, body, { headers: { authorization: token } });
   }
 
-  it('warns of an older patch release, and keeps data that differs from it in place', () =>
+  it('our member warns about peers on an older etcd patch release, and keeps its data if theirs differs', () =>
     withCluster({ ctl, flags }, async (cluster) => {
       await cluster.bootstrap([older, older, tested]);
       const [old, , ours] = cluster.members as [Member, Member, Member];
@@ -141,7 +141,7 @@ describe('with authentication', () => {
       await expect.poll(range, WAIT).toHaveProperty('kvs');
     }));
 
-  it('warns a member that joins an older patch release', () =>
+  it('our member logs a warning when it joins a cluster on an older etcd patch release', () =>
     withCluster({ ctl, flags }, async (cluster) => {
       await cluster.bootstrap([older]);
       await enableAuth(cluster, must(cluster.members[0], 'a member'));

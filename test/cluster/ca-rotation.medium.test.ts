@@ -41,7 +41,7 @@ it.each([
   ['another subject', 'next'],
   ['the same subject', 'etcd-ca'],
 ])(
-  'keeps serving during the rotation to a CA with %s',
+  'a cluster keeps serving during the rotation to a CA with %s',
   { timeout: 120_000 },
   async (_, subject) => {
     const [old, next] = [new Authority('etcd-ca'), new Authority(subject)];

@@ -20,7 +20,7 @@ function run(cwd: string, [file = '', ...args]: readonly string[]) {
   return promisify(execFile)(file, args, { cwd, env, timeout: 120_000 });
 }
 
-it.each(Object.entries(RECIPES))('renews the certificates of %s', async (_, recipe) => {
+it.each(Object.entries(RECIPES))('a cluster keeps serving while certificates made with %s are renewed', async (_, recipe) => {
   const live = mkdtempSync(join(tmpdir(), 'etcd-certificates-'));
   const file = (name: string): string => join(live, name);
   const read = (name: string): string => readFileSync(file(name), 'utf8');

@@ -79,7 +79,7 @@ for (const [side, program, isProxied] of isFull ? SIDES : SIDES.slice(0, 1)) {
     // Not covered: the leader is killed, and Go's proxy then keeps an idle watch open but silent.
     if (isProxied && program === go && fault === frozenLeader) continue;
     const flags = ['--bcrypt-cost=4', `--auth-token-ttl=${TOKEN_TTL}`];
-    it(`${side}: no lock or event is lost to ${name}`, ({ onTestFinished }) =>
+    it(`${side}: clients lose no lock or watch event after ${name}`, ({ onTestFinished }) =>
       withCluster({ ctl, flags }, async (cluster) => {
         await cluster.bootstrap([program, program, program]);
         for (const proxy of isProxied ? cluster.members.map(startProxy) : []) {

@@ -46,7 +46,7 @@ async function expectStop(cluster: Cluster, odd: Member, cause: string): Promise
 }
 
 describe.each([tested, ...others])('beside $label', (peers) => {
-  it('a member that is restored alone never serves', () =>
+  it('a member exits without serving if it is the only one restored from a backup', () =>
     withCluster({ ctl }, async (cluster) => {
       const { one, two, odd } = await bootstrap(cluster, peers);
       await odd.stop();
@@ -63,7 +63,7 @@ describe.each([tested, ...others])('beside $label', (peers) => {
       });
     }));
 
-  it('a member with one wrong byte replaces itself with --ext-join', () =>
+  it("a member whose data differs from its peers' by one byte replaces itself with --ext-join", () =>
     withCluster({ ctl }, async (cluster) => {
       const { one, odd } = await bootstrap(cluster, peers);
       await odd.stop();
@@ -76,7 +76,7 @@ describe.each([tested, ...others])('beside $label', (peers) => {
 });
 
 it.each(['at once', 'before the others', 'after a replacement'])(
-  'an emptied initial member stops if it starts %s',
+  "a cluster's first member stops if it has lost its data and restarts %s",
   (when) =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
       await cluster.bootstrap([tested]);
@@ -104,7 +104,7 @@ it.each(['at once', 'before the others', 'after a replacement'])(
     }),
 );
 
-describe('a lone initial member with --ext-join-may-found, after an outage', () => {
+describe('a one-member cluster started with --ext-join-may-found', () => {
   const start = (initialMember: Member) =>
     initialMember.launch(initialMember.entry, 'new', [
       `--ext-join=${initialMember.url}`,
@@ -133,7 +133,7 @@ describe('a lone initial member with --ext-join-may-found, after an outage', () 
     return { initialMember, go, ours, backup };
   }
 
-  it('warns when one member of its old cluster dials it, and exits when a quorum does', () =>
+  it('warns when one member of its former cluster dials it, and exits when a quorum does', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
       const { initialMember, go, ours } = await grown(cluster);
       await initialMember.wipe();
@@ -158,7 +158,7 @@ describe('a lone initial member with --ext-join-may-found, after an outage', () 
       await cluster.agree();
     }));
 
-  it('keeps serving under another name, at an address that the other cluster has lost', () =>
+  it('keeps serving when another cluster dials its address for a member with a different name', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
       const { initialMember, go, ours } = await grown(cluster);
       const unrelated = await cluster.newMember(tested, initialMember.host);
@@ -168,7 +168,7 @@ describe('a lone initial member with --ext-join-may-found, after an outage', () 
       await expectToServeWhileDialed(unrelated);
     }));
 
-  it('keeps serving a backup that was restored as a new cluster', () =>
+  it('keeps serving a restored backup while members of the original cluster dial it', () =>
     withCluster({ ctl, flags: ['--strict-reconfig-check=false'] }, async (cluster) => {
       const { initialMember, go, ours, backup } = await grown(cluster);
       cluster.members.splice(1);
@@ -199,7 +199,7 @@ it('members that are restored from different backups report that their data diff
   }));
 
 it.each((await findBinaries()).restorers)(
-  'a member restored by the tool of $version completes a quorum, even if it starts late',
+  "a member restored by etcd $version's restore tool counts toward the quorum even if it starts late",
   ({ path, version }) =>
     withCluster({ ctl }, async (cluster) => {
       const program = must(

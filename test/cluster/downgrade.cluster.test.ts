@@ -19,7 +19,7 @@ describe.each(sameLine)('with $label', (other) => {
     [tested, other],
     [other, tested],
   ] as const) {
-    it(`enables and cancels a downgrade while ${leads.label} leads`, {
+    it(`a downgrade can be enabled and cancelled while ${leads.label} is the leader`, {
       timeout: TEST_MS_MAX,
     }, async () => {
       await withCluster({ ctl, flags: FLAGS }, async (cluster) => {

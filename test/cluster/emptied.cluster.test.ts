@@ -72,8 +72,8 @@ async function expectRecovery(cluster: Cluster, emptied: Member, value: string):
   expect(await read(emptied, true)).toBe(value);
 }
 
-describe.each([tested, released, ...others])('beside $label, an emptied member', (peers) => {
-  it('does not elect a lagging member', () =>
+describe.each([tested, released, ...others])('with $label peers, a member whose data was wiped', (peers) => {
+  it('does not help elect a member that lacks an acknowledged write', () =>
     withCluster({ ctl }, async (cluster) => {
       const { leader, follower, emptied } = await bootstrap(cluster, peers);
       await cluster.restart(emptied);
@@ -110,7 +110,7 @@ describe.each([tested, released, ...others])('beside $label, an emptied member',
       await expectRecovery(cluster, emptied, 'acknowledged');
     }));
 
-  it('recovers under a leader, with the cluster state existing', () =>
+  it('recovers from the leader when started with --initial-cluster-state=existing', () =>
     withCluster({ ctl }, async (cluster) => {
       const { emptied } = await bootstrap(cluster, peers);
       await emptied.wipe();
@@ -121,7 +121,7 @@ describe.each([tested, released, ...others])('beside $label, an emptied member',
 });
 
 it.each([tested, ...others.slice(-1)])(
-  'beside $label, an emptied member receives the keys of a restored backup',
+  'with $label peers restored from a backup, a wiped member receives the restored keys',
   (peers) =>
     withCluster({ ctl }, async (cluster) => {
       const { leader, follower, emptied } = await bootstrap(cluster, peers);

@@ -99,7 +99,7 @@ function resolve(member: Member, name: string, targets: readonly Member[]): void
 }
 
 describe.each([tested, released, ...others])('in a cluster of $label', (program) => {
-  it('takes the ID of an unstarted voter that the quorum needs', () =>
+  it('a joining member takes the ID of a voter that was added but never started', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([program]);
       const member = await cluster.newMember(tested);
@@ -109,7 +109,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       expect(added).toContain(`${await cluster.idOf(member)} added`);
     }));
 
-  it("a clone that resolves its original's host name to itself removes no member", () =>
+  it("a cloned machine removes no member, even if the original's host name resolves to the clone", () =>
     withCluster({ ctl }, async (cluster) => {
       const initialMember = await cluster.newMember(program);
       const [original, copy] = [await cluster.newMember(tested), await cluster.newMember(tested)];
@@ -139,7 +139,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       expect(await listed(cluster)).toEqual(before);
     }));
 
-  it('a machine with another URL replaces a member only once the peers dial it instead', () =>
+  it("a joiner with a member's name but another URL replaces it only once the peers dial the joiner", () =>
     withCluster({ ctl }, async (cluster) => {
       const [first, second, old] = await bootstrapThree(cluster, program);
       const successor = await cluster.newMember(tested);
@@ -156,7 +156,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       await expect.poll(list).not.toContain(old.peerUrl);
     }));
 
-  it('two members join at once, and one then replaces its lost disk', () =>
+  it('two members can join concurrently, and one rejoins after it loses its disk', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([program]);
       await cluster.fill(await cluster.leader(), 300);
@@ -175,7 +175,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       }
     }));
 
-  it('changes nothing without a quorum, and continues when it returns', () =>
+  it('a joining member changes nothing while there is no quorum, and joins once there is one', () =>
     withCluster({ ctl }, async (cluster) => {
       const [, second, lost] = await bootstrapThree(cluster, program);
       await Promise.all([second.kill(), lost.kill()]);
@@ -197,7 +197,7 @@ describe.each([tested, released, ...others])('in a cluster of $label', (program)
       expect(kept.some((bytes) => bytes.equals(segment))).toBe(true);
     }));
 
-  it('needs a user with the root role when authentication is enabled', () =>
+  it('joining needs a user with the root role when authentication is enabled', () =>
     withCluster({ ctl, flags: ['--bcrypt-cost=4'] }, async (cluster) => {
       await cluster.bootstrap([program]);
       for (const user of ['root:se:cret', 'app:app']) await cluster.ctl(['user', 'add', user]);
@@ -272,7 +272,7 @@ describe('a member with --ext-join', () => {
       expect(existsSync(walOf(member))).toBe(false);
     }));
 
-  it('tries every address of a name, and warns on the directory of another cluster', () =>
+  it('tries every address of a host name, and warns if its data belongs to another cluster', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([tested]);
       const member = await cluster.newMember(tested);
@@ -309,7 +309,7 @@ describe('a member with --ext-join', () => {
       await expectVoters(cluster);
     }));
 
-  it('bootstraps a cluster with the other initial members, but not as the copy of one', () =>
+  it('bootstraps a cluster with the other initial members, unless it is a clone of one of them', () =>
     withCluster({ ctl }, async (cluster) => {
       for (const _ of [1, 2]) cluster.members.push(await cluster.newMember(tested));
       const [first, second] = cluster.members as [Member, Member];
@@ -358,7 +358,7 @@ describe('a member with --ext-join', () => {
       expect(readdirSync(member.dataDir).sort()).toEqual(['member', 'set-aside-1']);
     }));
 
-  it('replaces a lost WAL, an old copy and a separate WAL, and then stops replacing', () =>
+  it('rejoins under a new ID when its WAL is lost or outdated, but only a limited number of times', () =>
     withCluster({ ctl }, async (cluster) => {
       const [first, , member] = await bootstrapThree(cluster);
       const ids = new Set([await cluster.idOf(member)]);
@@ -472,7 +472,7 @@ describe('a member with --ext-join', () => {
       ]);
     }));
 
-  it('waits in a cluster of two until the survivor starts with --force-new-cluster', () =>
+  it('waits, after losing its data in a two-member cluster, until its peer starts with --force-new-cluster', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([tested, tested]);
       const [survivor, member] = cluster.members as [Member, Member];
@@ -488,7 +488,7 @@ describe('a member with --ext-join', () => {
 });
 
 describe('a member whose address has changed', () => {
-  it('warns, also without a quorum', () =>
+  it('warns that the cluster lists other peer URLs for it, even without a quorum', () =>
     withCluster({ ctl }, async (cluster) => {
       const WARNING = 'the cluster has other peer URLs for this member';
       await cluster.bootstrap([tested, tested]);

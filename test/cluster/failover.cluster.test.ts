@@ -152,7 +152,7 @@ it("Go's client, ours and Patroni do not treat an unknown outcome as a rejected 
 );
 
 it(
-  'writes that waited at a stopped follower succeed, although its streams have timed out',
+  'writes sent to a suspended follower succeed when it resumes, even if its peer streams timed out',
   ALONE,
   () =>
     withCluster({ ctl }, async (cluster) => {
@@ -173,7 +173,7 @@ it(
     }),
 );
 
-describe('a silent host', () => {
+describe('a peer host that never responds', () => {
   async function initialMembers(cluster: Cluster) {
     for (let i = 0; i < 3; i++) cluster.members.push(await cluster.newMember(tested));
     const [one, two, silent] = cluster.members as Three;

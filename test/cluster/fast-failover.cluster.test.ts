@@ -80,7 +80,7 @@ it('a killed leader is replaced long before the election timeout', { tags: 'ci-a
   }),
 );
 
-it("one follower's rejected link causes no election", () =>
+it('no election starts when a firewall rejects connections between the leader and one follower', () =>
   withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
     await cluster.bootstrap([tested, tested, tested]);
     const [leader, near, far] = await led(cluster);
@@ -98,7 +98,7 @@ it.each([
   ['ours beside Go, which is waited for', [tested, tested, go], false],
   ["Go's, which is waited for", [go, tested, tested], false],
 ])(
-  'a lease lasts a full TTL after its last renewal by a leader behind a firewall: %s',
+  'a lease lasts a full TTL after its last renewal by a firewalled leader (leader: %s)',
   (_, programs, isForgotten) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap(programs);

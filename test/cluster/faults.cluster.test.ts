@@ -200,9 +200,9 @@ const stalls: Record<string, Story> = {
   },
 };
 
-describe.each(SIZES)('%i members', (size) => {
+describe.each(SIZES)('a cluster of %i members under load', (size) => {
   const stories = { ...crashes, ...cuts, ...stalls };
-  it.each(Object.entries(stories))('%s', { timeout: TEST_MS_MAX }, async (name, story) => {
+  it.each(Object.entries(stories))('stays consistent when %s', { timeout: TEST_MS_MAX }, async (name, story) => {
     expect(await underLoad(size, name, story)).toEqual([]);
   });
 

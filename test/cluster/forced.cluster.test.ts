@@ -31,7 +31,7 @@ async function force(cluster: Cluster, survivor: Member): Promise<void> {
 }
 
 it.each(['leader', 'follower'])(
-  'a forced new cluster keeps the last write that the %s acknowledged',
+  '--force-new-cluster on a former %s keeps the last write that it acknowledged',
   OPTIONS,
   (role) =>
     withCluster({ ctl }, async (cluster) => {
@@ -45,7 +45,7 @@ it.each(['leader', 'follower'])(
     }),
 );
 
-describe('after a log that ends with', () => {
+describe('after --force-new-cluster on a WAL that ends with', () => {
   const newcomer = (id: bigint, url: string) => {
     const nodeId = id as MemberId;
     const member = { id: nodeId, name: '', peerUrls: [url], clientUrls: [], isLearner: false };
@@ -57,7 +57,7 @@ describe('after a log that ends with', () => {
     ['a rejected addition', (_: MemberId, url: string) => changeEntry(newcomer(7n, url))],
     ["the survivor's removal", removalOf],
     ['a joint change', () => ({ type: 'conf-change-v2', data: joint }) as const],
-  ])('%s, members of both servers join', OPTIONS, (_, entryFor) =>
+  ])('%s, both a Go member and an etcd-node member can join', OPTIONS, (_, entryFor) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([tested, tested]);
       const survivor = await cluster.leader();
@@ -88,7 +88,7 @@ it.each([
   [tested.label, 'abandoned', tested],
   [go.label, 'committed', go],
 ])(
-  'a forced %s serves the %s value if the majority overwrote an entry',
+  'with --force-new-cluster, %s serves the %s value if the majority had overwritten its last entry',
   OPTIONS,
   (_, value, program) =>
     withCluster({ ctl }, async (cluster) => {

@@ -50,7 +50,7 @@ function launch({ members }: Cluster, joiner: Member): void {
   joiner.launch(members.map(({ entry }) => entry).join(), 'existing');
 }
 
-describe.each(pairs)('$joins.label joins $runs.label', ({ runs, joins }) => {
+describe.each(pairs)('a $joins.label member can join a $runs.label cluster', ({ runs, joins }) => {
   it('as the second voter', TEST, () =>
     withCluster({ ctl }, async (cluster) => {
       await bootstrap(cluster, [runs]);

@@ -25,7 +25,7 @@ async function deploy(size: number) {
   return { relay, member: (i: number) => must(cluster.members[i], 'the cluster has this member') };
 }
 
-it('a member keeps running while another cluster dials it as its member of that name', {
+it('a member keeps running when another cluster dials it, mistaking it for a member of the same name', {
   timeout: 180_000,
 }, async () => {
   const theirs = await deploy(3);

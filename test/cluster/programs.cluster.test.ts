@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { findPrograms } from './support/programs.ts';
 
-it('has a program to test, an older and the reference etcd, and an etcdctl', {
+it('the cluster tests find the server under test and the etcd releases to run beside it', {
   timeout: 600_000,
 }, async () => {
   const { tested, others, ctl } = await findPrograms();

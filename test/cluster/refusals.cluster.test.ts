@@ -48,7 +48,7 @@ const strangers: Record<string, Stranger> = {
   },
 };
 
-describe.each([tested, ...others])('$label', (program) => {
+describe.each([tested, ...others])('a member that runs $label', (program) => {
   const withThree = (story: (cluster: Cluster, follower: Member) => Promise<void>) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([program, program, program]);
@@ -121,7 +121,7 @@ describe.each([tested, ...others])('$label', (program) => {
     }),
   );
 
-  it('waits while its peers still have the old cluster ID', { timeout: TEST_MS_MAX }, () =>
+  it('waits, when bootstrapped with a new cluster token, until its peers have the new cluster ID too', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster, follower) => {
       const found = async (member: Member): Promise<void> => {
         await member.stop();

@@ -49,7 +49,7 @@ async function underLoad(cluster: Cluster, story: (load: Load) => Promise<void>)
 }
 
 describe.each([tested, ...others])('with peers of $label', (other) => {
-  it('repairs its backend under load, then at startup with auth on and one peer down', SLOW, () =>
+  it('a member repairs its backend under load, and at startup with auth on and one peer down', SLOW, () =>
     withCluster(OPTIONS, async (cluster) => {
       await cluster.bootstrap([tested, other, other]);
       const [member, peer, third] = cluster.members as [Member, Member, Member];
@@ -79,7 +79,7 @@ describe.each([tested, ...others])('with peers of $label', (other) => {
   );
 });
 
-it.each(others)('detects a running $label without the flock program', SLOW, (other) =>
+it.each(others)('a member refuses a data directory that $label is running on, even without the flock program', SLOW, (other) =>
   withCluster(OPTIONS, async (cluster) => {
     await cluster.bootstrap([other]);
     const { dataDir } = must(cluster.members[0], 'the member');
@@ -97,7 +97,7 @@ function startOn(dataDir: string): Promise<unknown> {
 }
 
 it.for(['50064bc', NEWEST_RELEASE] as const)(
-  'loses nothing in a rolling upgrade from %s',
+  'a cluster loses no data in a rolling upgrade from release %s',
   SLOW,
   async (release) => {
     const command = [process.execPath, join(await builtRelease(release), 'dist/etcd.js')];

@@ -36,7 +36,7 @@ function put(url: string, authority: Authority, { cert, key }: Certificate): Pro
   });
 }
 
-it('keeps serving while certificates and CAs are rotated', async () => {
+it('a cluster keeps serving while certificates and CAs are rotated', async () => {
   const [former, next] = [new Authority('former'), new Authority('next')];
   const { certFile, keyFile } = former.issue();
   const files = { certFile, keyFile, trustedCaFile: former.file('trusted', former.cert) };

@@ -66,7 +66,7 @@ function expectWrite({ endpoint }: Member) {
   return expect.poll(async () => (await v2(endpoint, 'PUT /keys/k?value=v')).text);
 }
 
-it('responds as etcd 3.4 does, also across kill -9', () =>
+it("the v2 API responds as etcd 3.4's does, before and after kill -9", () =>
   compared([ours], async (cluster, both) => {
     for (let life = 0; life < 3; life++) {
       await both.run(ROUNDS * 8);
@@ -80,7 +80,7 @@ it('responds as etcd 3.4 does, also across kill -9', () =>
     expect([...both.seen]).toEqual(expect.arrayContaining(`${actions} ${codes}`.split(' ')));
   }));
 
-it('replicates with etcd 3.4, with snapshots in both directions', () =>
+it('v2 data replicates to and from etcd 3.4 members, including through snapshots', () =>
   compared([go, go, go], async (cluster, both) => {
     await both.align();
     await replace(cluster, memberOf(cluster, 1), ours);
@@ -103,7 +103,7 @@ it('replicates with etcd 3.4, with snapshots in both directions', () =>
     await both.run(1);
   }));
 
-it('takes over every member of a 3.4 cluster with its v2 data, and gives them back', () =>
+it('v2 data survives migrating every member of an etcd 3.4 cluster to etcd-node and back', () =>
   compared([go, go], async (cluster, both) => {
     await both.run(ROUNDS);
     await both.same('PUT /auth/users/u', { body: { user: 'u', password: 'p' } });
@@ -116,7 +116,7 @@ it('takes over every member of a 3.4 cluster with its v2 data, and gives them ba
     }
   }));
 
-it('keeps v2 data when a member rebuilds its lost backend', () =>
+it('a member keeps its v2 data when it rebuilds its lost backend', () =>
   compared([ours, ours, ours], async (cluster, both) => {
     await both.run(ROUNDS);
     const member = memberOf(cluster, 0);
@@ -127,7 +127,7 @@ it('keeps v2 data when a member rebuilds its lost backend', () =>
     await both.run(1);
   }));
 
-it('handles users, roles and members as etcd 3.4 does', () =>
+it('the v2 API handles users, roles and members as etcd 3.4 does', () =>
   compared([ours], async (_, both) => {
     await both.align();
     const kv = (read: string[], write?: string[]) => ({ kv: { read, write } });
@@ -220,7 +220,7 @@ it('ETCDCTL_API=2 etcdctl prints what etcdctl 3.4 prints', () =>
     }
   }));
 
-it('refuses writes beside etcd 3.7, which survives v2 entries and snapshots', () =>
+it('v2 writes are refused while an etcd 3.7 member is present, which can join despite earlier v2 data', () =>
   withCluster(options, async (cluster) => {
     await cluster.bootstrap([ours]);
     const leader = await cluster.leader();
@@ -235,7 +235,7 @@ it('refuses writes beside etcd 3.7, which survives v2 entries and snapshots', ()
     }
   }));
 
-it('starts v2 after a rolling upgrade, and never serves a store with gaps', async () => {
+it('v2 writes are accepted once all members are upgraded, and a member that missed some refuses v2 reads', async () => {
   const command = ['node', join(await builtRelease('50064bc'), 'dist/etcd.js')];
   const older = { ...tested, label: '50064bc', command };
   await withCluster(options, async (cluster) => {

@@ -87,7 +87,7 @@ function aboutUsers({ log }: Server): readonly string[] {
 }
 
 describe.runIf(exact)('the auth log', () => {
-  it("has etcd's lines", async () => {
+  it("has the same lines as etcd's for the same requests", async () => {
     const [ours, etcds] = await Promise.all(servers.map(play));
     expect(ours).toEqual(etcds);
     expect(ours?.length).toBeGreaterThan(20);

@@ -15,7 +15,7 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const OPERATIONS = Number(process.env['OPS'] ?? 2500);
 const BUILD_MS_MAX = 400_000;
 
-describe.runIf(exact)('differential auth test', () => {
+describe.runIf(exact)('with authentication enabled, the server', () => {
   let dir: string;
   let commands: { readonly node: readonly string[]; readonly go: readonly string[] };
 

@@ -59,7 +59,7 @@ function expectAgreement(outcomes: readonly Outcome[]): void {
   expect(accepted).toBeLessThan(0.75);
 }
 
-it('accepts on the client and peer ports what etcd accepts', async () => {
+it('the client and peer ports accept the certificate chains that etcd accepts', async () => {
   const binaries = await findBinaries();
   const outcomes: Outcome[] = [];
   // A server verifies differently if its CA file has several CAs with the same subject.
@@ -99,7 +99,7 @@ it('accepts on the client and peer ports what etcd accepts', async () => {
   expectAgreement(outcomes);
 });
 
-it('does not trust a CA that is commented out, as etcd does not', async () => {
+it('a CA that is commented out in the CA file is not trusted, as in etcd', async () => {
   const binaries = await findBinaries();
   const edits = Object.entries({ ...DISABLED_BY, nothing: (pem: string) => pem });
   const batch = edits.map(([story, edit], i) => {
@@ -148,7 +148,7 @@ function isServed(port: number, secureContext: SecureContext): Promise<boolean> 
   }).finally(() => socket.destroy());
 }
 
-it("accepts from a server what etcd's etcdctl accepts", async () => {
+it("our TLS clients accept the server certificate chains that etcd's etcdctl accepts", async () => {
   const etcdctl = await referenceProgram('etcdctl');
   const cacert = join(folder, 'cacert');
   const outcomes: Outcome[] = [];

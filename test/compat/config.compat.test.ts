@@ -7,8 +7,8 @@ import { start } from './config-run.ts';
 
 const { node, go, exact } = await findBinaries();
 
-describe.runIf(exact)('configuration, compared with etcd 3.7', () => {
-  it.each(cases)('%s', { timeout: 60_000 }, async (_, tried) => {
+describe.runIf(exact)('startup has the same outcome and log lines as in etcd 3.7', () => {
+  it.each(cases)('for the configuration case: %s', { timeout: 60_000 }, async (_, tried) => {
     const [ours, theirs] = await Promise.all([start(node, tried), start(go ?? [], tried)]);
     // etcd logs none of these lines (C16, F2 and O29 in docs/compat.md).
     const lines = ours.lines.filter(

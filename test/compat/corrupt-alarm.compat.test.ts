@@ -64,7 +64,7 @@ const CORRUPT = 2;
 const paths = ['/health', '/health?exclude=CORRUPT', '/health?exclude=NOSPACE', '/livez?verbose'];
 const probes = [...paths, '/readyz', '/readyz?verbose', '/readyz/data_corruption'];
 
-describe.runIf(exact)('a corrupt cluster', () => {
+describe.runIf(exact)('a cluster with active alarms', () => {
   for (const alarms of [
     [{ memberID: '5', alarm: CORRUPT }],
     [{ alarm: CORRUPT }],
@@ -74,7 +74,7 @@ describe.runIf(exact)('a corrupt cluster', () => {
     ],
     [{ memberID: '5', alarm: NOSPACE }],
   ]) {
-    it(`responds as etcd does with ${JSON.stringify(alarms)}`, async () => {
+    it(`responds as etcd does when the alarms are ${JSON.stringify(alarms)}`, async () => {
       for (const alarm of alarms) await same('Maintenance/Alarm', { action: 1, ...alarm });
       for (const [name, request] of requests) {
         // A successful revocation would remove the lease that later cases need.

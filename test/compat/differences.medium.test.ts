@@ -19,7 +19,7 @@ afterAll(() => etcd.close());
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
-it('has every method of etcd', async () => {
+it('the server has every RPC method of etcd', async () => {
   const found: string[] = [];
   for (const { service, name, post: routes, kind } of methodSchemas) {
     const [route] = routes;
@@ -30,14 +30,14 @@ it('has every method of etcd', async () => {
   expect(found).toEqual([]);
 });
 
-it('repeats the message of a gateway error as `error`', async () => {
+it('a gateway error response repeats its message in the `error` field', async () => {
   const response = await post(url, 'kv/put');
   const message = 'etcdserver: key is not provided';
   expect(response.status).toBe(400);
   expect(await response.json()).toMatchObject({ error: message, message, code: 3 });
 });
 
-it('clamps echoed numbers to 53 bits', async () => {
+it('the server clamps numbers that it echoes from a request to 53 bits', async () => {
   const text = await postText(url, 'maintenance/hashkv', '{"revision":"-9223372036854775808"}');
   expect(JSON.parse(text)).toMatchObject({ hash_revision: '-9007199254740991' });
   const body = '{"create_request":{"key":"YQ==","watch_id":"9007199254740995"}}';
@@ -47,7 +47,7 @@ it('clamps echoed numbers to 53 bits', async () => {
   await response.body?.cancel().catch(() => undefined);
 });
 
-it('streams a long range in the order of keys whatever the sort target', async () => {
+it('RangeStream splits a long range into several responses even if the request has a sort target', async () => {
   for (let i = 0; i < 30; i++) {
     const key = base64(`sorted/${String(i).padStart(2, '0')}`);
     await postText(url, 'kv/put', { key, value: base64(String(99 - i)) });
@@ -60,7 +60,7 @@ it('streams a long range in the order of keys whatever the sort target', async (
   expect(found).toEqual([10, 20]);
 });
 
-it('keeps serving during a defragmentation', async () => {
+it('a member keeps serving during a defragmentation', async () => {
   await Promise.all([
     postText(url, 'maintenance/defragment'),
     ...Array.from({ length: 50 }, (_, i) =>
@@ -71,7 +71,7 @@ it('keeps serving during a defragmentation', async () => {
   expect(JSON.parse(text).count).toBe('1');
 });
 
-it('serves gateway calls beyond --max-concurrent-streams', async () => {
+it('a member serves gateway calls beyond --max-concurrent-streams', async () => {
   const one = await startEtcd({ memory: true, maxConcurrentStreams: 1 });
   const ending = new AbortController();
   const key = base64('k');
@@ -82,7 +82,7 @@ it('serves gateway calls beyond --max-concurrent-streams', async () => {
   await one.close();
 });
 
-it('reports dbSize as a multiple of the page size, above five pages', async () => {
+it('Status reports a dbSize that is a multiple of the page size and exceeds five pages', async () => {
   const text = await postText(url, 'maintenance/status', '{}');
   const { dbSize, dbSizeInUse } = JSON.parse(text) as { dbSize: string; dbSizeInUse: string };
   expect(Number(dbSize)).toBeGreaterThan(5 * 4096);
@@ -90,7 +90,7 @@ it('reports dbSize as a multiple of the page size, above five pages', async () =
   expect(Number(dbSizeInUse)).toBeLessThanOrEqual(Number(dbSize));
 });
 
-it('has Node figures under go_* names, and no go-specific debug pages', async () => {
+it("a member reports Node's metrics under go_* names, and serves no Go-specific debug pages", async () => {
   const metrics = await (await fetch(`${url}/metrics`)).text();
   expect(metrics).toMatch(/^go_info\{version="v\d+\./m);
   expect(metrics).toMatch(/^go_goroutines \d+/m);
@@ -103,7 +103,7 @@ it('has Node figures under go_* names, and no go-specific debug pages', async ()
   expect(vars.memstats).toHaveProperty('heapUsed');
 });
 
-it('keeps its backend in a LevelDB directory where etcd has one bbolt file', async () => {
+it('a member keeps its backend in a LevelDB directory where etcd has one bbolt file', async () => {
   const dataDir = await mkdtemp(join(tmpdir(), 'etcd-differences-'));
   const other = await startEtcd({ dataDir });
   await other.close();
@@ -112,7 +112,7 @@ it('keeps its backend in a LevelDB directory where etcd has one bbolt file', asy
   await rm(dataDir, { recursive: true });
 });
 
-it('lists members to any gateway caller only with --ext-open-member-list', async () => {
+it('the gateway lists members to unauthenticated callers only with --ext-open-member-list', async () => {
   for (const extOpenMemberList of [false, true]) {
     const locked = await startEtcd({ memory: true, extOpenMemberList });
     const [origin = ''] = locked.clientUrls;

@@ -107,7 +107,7 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
     ],
     ['has a URL that is none', 'url', { 'url/_config/size': '2', 'url/members/1': 'a=b:1' }],
     ['has an entry that is none', 'none', { 'none/_config/size': '1', 'none/members/1': 'x' }],
-  ])('fails startup as in etcd if the token %s', async (_, token, pairs) => {
+  ])('makes startup fail as in etcd if the discovery token %s', async (_, token, pairs) => {
     const outcomes = [];
     for (const [at, command] of [node, reference].entries()) {
       for (const [key, value] of Object.entries(pairs)) await put(`${at}${key}`, value);
@@ -122,7 +122,7 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
   });
 });
 
-describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_000 }, () => {
+describe.runIf(exact && process.getuid?.() === 0)('DNS SRV discovery', { timeout: 120_000 }, () => {
   const resolvConf = join(tmpdir(), `etcd-resolv-${process.pid}.conf`);
   let dns: DnsServer;
   /** Makes one process use the test's DNS server. */
@@ -185,7 +185,7 @@ describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_
     ],
     ['both schemes', { srv: { [plain]: [toMe], [secure]: [toYou] }, a: me }, own],
   ];
-  it.each(tried)('fail startup as in etcd if there is %s', async (_, answers, flags) => {
+  it.each(tried)('makes startup fail as in etcd if there is %s', async (_, answers, flags) => {
     dns.answers = answers;
     const args = [...LISTEN, ...flags, '--discovery-srv=found.test'];
     const ours = await refusal(resolved(node), { args });

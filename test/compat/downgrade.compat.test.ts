@@ -45,9 +45,9 @@ const NOT_BEGUN: readonly Request[] = [[CANCEL, ''], ...HARMLESS];
 const UNDER_WAY: readonly Request[] = [...HARMLESS, [ENABLE, '3.6'], [ENABLE, '3.5']];
 
 describe.runIf(exact)('a downgrade', () => {
-  it('is refused as etcd refuses it', () => same(NOT_BEGUN));
+  it('is refused in the same cases and with the same errors as in etcd', () => same(NOT_BEGUN));
 
-  it('is enabled', () => same([[ENABLE, '3.6']]));
+  it('to 3.6 can be enabled, with the same response as from etcd', () => same([[ENABLE, '3.6']]));
 
   it('lowers the cluster and storage versions in /version and Status', async () => {
     await settled('3.6.0');

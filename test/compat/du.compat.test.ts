@@ -17,7 +17,7 @@ async function start(command: readonly string[]) {
   return { endpoint: server.endpoint, client };
 }
 
-it('du reports the same keys and live bytes on etcd, but no history size', async () => {
+it("etcdctl du reports the same keys and live bytes for Go's etcd as for ours, without a history size", async () => {
   const ours = await duOf((await start(node)).endpoint);
   expect(ours.total.history_bytes).toBeGreaterThan(0);
   const expected = {
@@ -30,7 +30,7 @@ it('du reports the same keys and live bytes on etcd, but no history size', async
   }
 });
 
-it('reads etcd at one revision, in bounded pages, with permissions', async () => {
+it("etcdctl du reads Go's etcd in pages at one revision, and only the keys that the user may read", async () => {
   const { endpoint, client } = await start(go);
   for (let i = 0; i < 20; i++) await client.put(`z/${i}`, Buffer.alloc(1_000_000));
   const { total } = await duOf(endpoint);

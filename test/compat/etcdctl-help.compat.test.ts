@@ -140,7 +140,7 @@ describe.runIf(theirs !== undefined)("our etcdctl prints the same as etcd's", ()
     }
   });
 
-  it.each(MISTAKES)('%s', async (line) => {
+  it.each(MISTAKES)('for the mistaken command line "%s"', async (line) => {
     const args = line.split(' ');
     expect(await ours(args)).toBe(expected(args));
   });

@@ -38,7 +38,7 @@ beforeAll(async () => {
 
 afterAll(() => Promise.all([proxy?.close(), etcd?.close()]));
 
-it('watch receives one event after another', async () => {
+it('through grpc-proxy, etcdctl watch receives successive events', async () => {
   const { revision } = await etcd.client.put('watched', 'first');
   const watch = etcdctl(address, 'watch', `--rev=${revision}`, 'watched');
   await expect.poll(() => watch.output).toContain('first');
@@ -46,13 +46,13 @@ it('watch receives one event after another', async () => {
   await expect.poll(() => watch.output).toContain('second');
 });
 
-it('lease keep-alive renews repeatedly', async () => {
+it('through grpc-proxy, etcdctl lease keep-alive renews a lease repeatedly', async () => {
   const { id } = await etcd.client.rpc.leaseGrant({ ttl: 15 });
   const keepAlive = etcdctl(address, 'lease', 'keep-alive', id.toString(16));
   await expect.poll(() => keepAlive.output).toMatch(/keepalived.*\n.*keepalived/);
 });
 
-it('lock waits for the holder, and exits when it loses the lock', async () => {
+it('through grpc-proxy, etcdctl lock waits for the holder, and exits when it loses the lock', async () => {
   const holder = await etcd.client.lock('job', { ttl: 120 });
   const lock = etcdctl(address, 'lock', '--ttl=120', 'job');
   await expect.poll(() => etcd.client.count({ prefix: 'job/' })).toBe(2);
@@ -63,7 +63,7 @@ it('lock waits for the holder, and exits when it loses the lock', async () => {
   expect(await lock.ended).toEqual({ code: 1, signal: null });
 });
 
-it('a write succeeds although the first endpoint is silent', async () => {
+it('an etcdctl write succeeds even if the first endpoint does not respond', async () => {
   using silent = await startRelay(`http://${address}`);
   silent.freeze();
   const put = etcdctl(`${silent.url},http://${address}`, 'put', 'a', '1');

@@ -21,7 +21,7 @@ async function put(server: ReturnType<typeof scriptedServer>, ...flags: string[]
   return { ours, go };
 }
 
-it.each(RESPONSES)('$name', async ({ frames, ending, ...expected }) => {
+it.each(RESPONSES)("etcdctl put gives the same result as Go's, except for listed differences, on $name", async ({ frames, ending, ...expected }) => {
   const { ours, go } = await put(scriptedServer(frames, ending));
   expect(ours).toContain(expected.ours);
   expect(ours[0]).toBe(expected.ours === 'OK' ? '0' : '1');
@@ -30,7 +30,7 @@ it.each(RESPONSES)('$name', async ({ frames, ending, ...expected }) => {
 });
 
 // In one test, since each case takes over the 10 s that is gRPC's least keepalive time.
-it('keepalive ends a silent connection, but not a slow one', async () => {
+it("etcdctl's keepalive closes an unresponsive connection, but not a slow one", async () => {
   const timeout = '--keepalive-timeout=1s';
   const [silent, slow, off] = await Promise.all([
     put(scriptedServer([]), timeout),

@@ -80,7 +80,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     });
   }
 
-  it('hashes at a revision', async () => {
+  it("hashkv --rev prints the same result as etcd's etcdutl", async () => {
     const { header, compact_revision: compact } = theirs;
     const revision = Number((header as Message)['revision']);
     const copy = join(dir, 'copy.db');
@@ -122,7 +122,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   });
 
-  it('bumps the revision beyond those that clients have seen', async () => {
+  it('can bump the revision of a restored snapshot beyond those that clients have seen', async () => {
     const words = ['snapshot', 'restore', snapshot, '--bump-revision=1000000', '--mark-compacted'];
     const mine = await restored(words);
     const etcd = await restored(words, reference?.server ?? null);
@@ -143,7 +143,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   });
 
-  it("restores a cluster whose members have etcd's ids", async () => {
+  it("gives restored members the same IDs as etcd's etcdutl does", async () => {
     const addresses = await freeAddresses(3);
     const initialCluster = initialClusterOf(addresses);
     await using cluster = ProcessCluster.of(addresses, { command: node });
@@ -173,7 +173,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   }, 120_000);
 
-  it('restores every row, including users and roles', async () => {
+  it('restores every record of a snapshot, including users and roles', async () => {
     const folder = join(dir, 'rows');
     const { code } = await ours(['snapshot', 'restore', snapshot, '--data-dir', folder]);
     expect(code).toBe(0);
@@ -197,7 +197,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   });
 
-  it('refuses occupied directories, and changes nothing', async () => {
+  it("refuses to restore into or hash a running member's directory, and leaves it unchanged", async () => {
     const server = await Server.start({ label: 'ours', command: node });
     try {
       const data = server.dataDir;

@@ -32,7 +32,7 @@ for (const { label, command } of commands) {
       return decode(method(name).response, messages[0] ?? Buffer.alloc(0));
     };
 
-    it('answers HashKV(0) with the hash of an empty store after Compact(0)', async () => {
+    it('HashKV(0) returns the hash of an empty store after Compact(0)', async () => {
       const hash = async (revision: string) => {
         const { header: _header, ...rest } = await ask('Maintenance/HashKV', { revision });
         return rest;
@@ -54,7 +54,7 @@ for (const { label, command } of commands) {
       });
     });
 
-    it('fragments a large watch response only on request', async () => {
+    it('a large watch response is fragmented only if the client asks for fragments', async () => {
       const stream = client.bidi('Watch/Watch');
       const range = { key: Buffer.from('f/'), range_end: Buffer.from('f0'), prev_kv: true };
       stream.send({ create_request: { ...range, fragment: true } });

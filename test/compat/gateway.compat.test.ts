@@ -42,12 +42,12 @@ afterAll(async () => {
 });
 
 // Versions before 3.7 have other gateway libraries, with different bodies and codes.
-describe.runIf(exact)('gateway and plain HTTP', () => {
-  it('responds to every probe as etcd does', async () => {
+describe.runIf(exact)('the HTTP server with its JSON gateway', () => {
+  it('responds to every sample request as etcd does', async () => {
     expect(await differences(ours, etcd, httpRequest)).toBe('');
   });
 
-  it('also responds over HTTP/2 with TLS, on a port that serves both', async () => {
+  it('responds over HTTP/2 with TLS on a port that serves both gRPC and HTTP', async () => {
     const isSecureToo = true;
     const pair = [
       await Server.start({ label: 'ours', command: node, isSecureToo }),
@@ -64,7 +64,7 @@ describe.runIf(exact)('gateway and plain HTTP', () => {
     }
   });
 
-  it('serves watch lines over a half-closed body until the client leaves', async () => {
+  it('keeps streaming watch events after the client has ended its request body', async () => {
     const streams = [ours, etcd].map(
       ({ port }) =>
         new LineStream(port, {
@@ -91,7 +91,7 @@ describe.runIf(exact)('gateway and plain HTTP', () => {
     }
   });
 
-  it('takes further watch requests on an open body', async () => {
+  it('accepts further watch requests while the request body stays open', async () => {
     const bodies = [
       '{"create_request":{"key":"YQ==","watch_id":"7"}}\n{"create_request":{"key":"Yg=="}}',
       '{"create_request":{"key":"YQ==","watch_id":"7"}}{"cancel_request":{"watch_id":"7"}}',
@@ -119,7 +119,7 @@ describe.runIf(exact)('gateway and plain HTTP', () => {
     }
   });
 
-  it('shows the variables and the metrics that etcd shows', async () => {
+  it('exposes the debug variables and metrics that etcd exposes', async () => {
     const names = async ({ port }: Server) => {
       const vars = await httpRequest(port, { method: 'GET', path: '/debug/vars' });
       const metrics = await httpRequest(port, { method: 'GET', path: '/metrics' });

@@ -61,7 +61,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
   });
 
   it.each(Object.entries(REFUSED_PUTS))(
-    'G2, G3: only versions before 3.5 apply, on restart, a put that was refused for %s',
+    'applies on restart a put refused for %s only if it is older than 3.5 (G2, G3)',
     async (_, refusePut) => {
       const { go, ctl } = await programsWith(version);
       await withCluster({ ctl }, async (cluster) => {
@@ -77,7 +77,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
   );
 });
 
-it('G4: 3.5.16 applies a transaction that 3.5.37 and this server deny', async () => {
+it("etcd 3.5.16 applies a write-only user's prev_kv transaction, which 3.5.37 and we deny (G4)", async () => {
   const { ours, go: older, ctl } = await programsWith('3.5.16');
   const { go: newer } = await programsWith('3.5.37');
   await withCluster({ ctl, flags: ['--bcrypt-cost=4'] }, async (cluster) => {

@@ -63,7 +63,7 @@ async function passed(port: number, more: readonly string[]): Promise<ReadonlySe
   return new Set(Array.from(cases, ([, section, name]) => `${section}: ${name}`));
 }
 
-it.runIf(exact)('no case fails here that passes on etcd', async () => {
+it.runIf(exact)('the server passes every deterministic h2spec case that etcd passes', async () => {
   const theirs = await serve('go', must(go, 'an etcd'));
   const ours = await serve('node', node);
   const tls = ['--tls', '--insecure'];

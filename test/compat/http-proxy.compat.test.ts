@@ -61,10 +61,10 @@ const secure = (files = { certFile, keyFile }): EtcdOptions => ({
 describe.each([
   ['Go', GO, GO_V2, go],
   ['ours', OURS, OURS, node],
-])('%s', (_, etcdctl, etcdctlV2, etcd) => {
+])('with an HTTP proxy (programs: %s)', (_, etcdctl, etcdctlV2, etcd) => {
   const get = [...etcdctl, '--command-timeout=20s', 'get', 'a', '--print-value-only'];
 
-  it('etcdctl chooses between the proxy and a direct connection', async () => {
+  it('etcdctl uses HTTPS_PROXY, except for loopback and NO_PROXY hosts', async () => {
     const { port } = await member();
     const proxy = await startHttpProxy();
     await proxy.expose(port, port);
@@ -83,7 +83,7 @@ describe.each([
     }
   });
 
-  it('etcdctl logs in to the proxy and verifies the member through it', async () => {
+  it("etcdctl authenticates to the proxy and verifies the member's certificate through it", async () => {
     const proxy = await startHttpProxy('u:p@ss');
     const env = { HTTPS_PROXY: `http://u:p%40ss@${proxy.address}` };
     const to = async (options: EtcdOptions) => [
@@ -98,7 +98,7 @@ describe.each([
   it.each([
     ['http', 'HTTP_PROXY', 'PUT'],
     ['https', 'HTTPS_PROXY', 'CONNECT'],
-  ])('the v2 commands reach %s through %s', async (scheme, variable, method) => {
+  ])("etcdctl's v2 commands reach an %s endpoint through %s", async (scheme, variable, method) => {
     const proxy = await startHttpProxy('u:p');
     const env = { ETCDCTL_API: '2', [variable]: `u:p@${proxy.address}` };
     const set = async (options: EtcdOptions) => {
@@ -117,7 +117,7 @@ describe.each([
     if (scheme === 'https') expect(await set(secure(otherName))).toMatch(/^failed.*0\.0\.0\.0/s);
   });
 
-  it('a v2 read moves on when the proxy cannot reach an endpoint', async () => {
+  it('a v2 read tries the next endpoint when the proxy cannot reach one', async () => {
     const proxy = await startHttpProxy();
     const alive = `http://${await proxy.expose((await member({ enableV2: true })).port)}`;
     const endpoints = `--endpoints=http://${PROXIED_HOST}:1,${alive}`;
@@ -125,7 +125,7 @@ describe.each([
     expect(await run(command, { ETCDCTL_API: '2', HTTP_PROXY: proxy.address })).toBe('');
   });
 
-  it('grpc-proxy reaches its members through the proxy, and the gateway directly', async () => {
+  it('grpc-proxy connects to members through the proxy, whereas the gateway connects directly', async () => {
     const { port } = await member();
     const proxy = await startHttpProxy();
     const address = await proxy.expose(port, port);
@@ -146,7 +146,7 @@ describe.each([
 it.each([
   ['http', /^GET http:.*\/raft\/stream\/message\//],
   ['https', /^CONNECT /],
-])('members discover and reach each other only through the proxy, by %s', async (scheme, seen) => {
+])('members discover and reach each other over %s when an HTTP proxy is the only route', async (scheme, seen) => {
   const [tunnels, forwards] = [await startHttpProxy(), await startHttpProxy()];
   const forPeers = scheme === 'https' ? tunnels : forwards;
   const service = await member({ seed: { '/_etcd/registry/t/_config/size': '2' } });

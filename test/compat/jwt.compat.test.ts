@@ -92,7 +92,7 @@ function outcome({ code, text }: GrpcAnswer): string {
 }
 
 describe.runIf(exact)('JWTs', () => {
-  it.each(METHODS)('are accepted by the other server with %s', async (name) => {
+  it.each(METHODS)('signed with %s by etcd or by this server are accepted by both', async (name) => {
     const key = keyOf(name);
     const pub = name.startsWith('HS') ? '' : `,pub-key=${key}.pub`;
     await withServers(`sign-method=${name},priv-key=${key}.key${pub}`, async (sides) => {
@@ -121,7 +121,7 @@ describe.runIf(exact)('JWTs', () => {
   });
 
   // A holder of the key can sign any revision, even one that a log entry cannot encode.
-  it('are accepted or rejected alike for any revision claim, without a crash', async () => {
+  it('with extreme or fractional revision claims are accepted or rejected as in etcd', async () => {
     await withServers(`sign-method=HS256,priv-key=${keyOf('HS')}.key`, async (sides) => {
       const numbers = ['1e30', '1e999', '18446744073709551616', '9e18', '1e17', '7.9', '0', '0.5'];
       const answers = await Promise.all(
@@ -153,7 +153,7 @@ describe.runIf(exact)('JWTs', () => {
     ['ES256', 'pub-key', 'ES256.pub', 'auth: token signing attempted with verify-only key'],
     ['EdDSA', 'pub-key', 'EdDSA.pub', 'auth: token signing attempted with verify-only key'],
     ['ES256', 'priv-key', 'ES512.key', 'key is invalid'],
-  ])('cannot be issued with %s and %s %s', async (name, option, file, text) => {
+  ])("cannot be issued with sign-method=%s and %s=%s, and the error matches etcd's", async (name, option, file, text) => {
     await withServers(`sign-method=${name},${option}=${join(dir, file)}`, async (sides) => {
       for (const side of sides) {
         expect(outcome(await side.grpc.unary('Auth/Authenticate', LOGIN))).toBe(`2 ${text}`);

@@ -151,7 +151,7 @@ const VARIES = new RegExp(
 );
 
 describe.runIf(exact && ctl !== undefined)('metrics', () => {
-  it('have the families of etcd, with their types and texts', () => {
+  it("have the same families, types and help texts as etcd's", () => {
     const differences: string[] = [];
     for (const [name, told] of etcds.families) {
       if (!NOT_COMPARED.test(name) && ours.families.get(name) !== told) differences.push(name);
@@ -159,7 +159,7 @@ describe.runIf(exact && ctl !== undefined)('metrics', () => {
     expect(differences).toEqual([]);
   });
 
-  it('have the buckets of etcd', () => {
+  it("have the same histogram buckets as etcd's", () => {
     const boundsOf = ({ samples }: Scrape): ReadonlySet<string> =>
       new Set([...samples.keys()].filter((key) => key.includes('_bucket{')).map(familyAndBound));
     const [found, wanted] = [boundsOf(ours), boundsOf(etcds)];
@@ -168,7 +168,7 @@ describe.runIf(exact && ctl !== undefined)('metrics', () => {
     );
   });
 
-  it('count what etcd counts', () => {
+  it("report the same counts as etcd's after the same requests", () => {
     const differences: string[] = [];
     const names = new Set([...ours.samples.keys(), ...etcds.samples.keys()]);
     for (const name of [...names].sort()) {

@@ -126,7 +126,7 @@ const hasAll = (subjects: unknown): boolean => String(subjects).split(',').lengt
 
 // Rows T11 and T14: where etcd refuses the file for one block, we may skip that block. We also
 // skip a CA under another label, which etcd trusts.
-it('trusts the CAs of a CA file that etcd trusts', () => {
+it('the server trusts the same CAs from a CA file as etcd does', () => {
   const outcomes = compared.flatMap(({ ca, go }) => {
     const context = contextOf({ trustedCaFile: ca.ours });
     if (context === null && go.trusted === null) return [];
@@ -137,7 +137,7 @@ it('trusts the CAs of a CA file that etcd trusts', () => {
   expectAgreement(outcomes, hasAll);
 });
 
-it("trusts the CAs of the system's bundle that Go trusts", () => {
+it("the same CAs from the system's CA bundle are trusted as in Go", () => {
   const outcomes = compared.map(({ ca, go }) => {
     const ours = subjectsOf(new Trust(bundledCertificates(ca.ours)));
     return { story: ca.story, go: sorted(go.system), ours };
@@ -185,7 +185,7 @@ it("the client's `ca` option trusts no CA that Go would not read from the file",
   expectAgreement(outcomes, (ours) => ours === true);
 });
 
-it('presents the chain that etcd presents, and refuses the pairs that it refuses', async () => {
+it('the server presents the same chain as etcd, and refuses the same certificate and key pairs', async () => {
   let context: SecureContext | null = null;
   const address = await serving(() => context ?? expect.fail('no context'));
   const trustedCaFile = join(folder, 'unrelated');

@@ -43,7 +43,7 @@ const all = await programs('list');
 describe.each([
   { kind: 'wrong', verdict: 'fail', counts: [28, 14] },
   { kind: 'right', verdict: 'pass', counts: [14, 7] },
-])('the $kind programs', { timeout: 2 * RUN_MS_MAX }, ({ kind, verdict, counts }) => {
+])('the sample client programs labelled $kind', { timeout: 2 * RUN_MS_MAX }, ({ kind, verdict, counts }) => {
   const needing = (needs?: string): string[] =>
     all
       .filter((each) => each['kind'] === kind && each['needs'] === needs)
@@ -53,7 +53,7 @@ describe.each([
   const endpointsOf = (name: string, urls: readonly string[], leader?: string): string =>
     clusterNames.includes(name) ? urls.join() : String(urls.find((url) => url !== leader));
 
-  it('are all listed', () => expect([names.length, clusterNames.length]).toEqual(counts));
+  it('are present in the expected number', () => expect([names.length, clusterNames.length]).toEqual(counts));
 
   it.each(names)(`${verdict} on etcd: %s`, async (name) => {
     const server = await Server.start({ label: 'etcd', command: go });
@@ -61,7 +61,7 @@ describe.each([
     await expectVerdict(name, server.url, verdict);
   });
 
-  it.each(names)(`${verdict} on the kit: %s`, async (name) => {
+  it.each(names)(`${verdict} on the test kit: %s`, async (name) => {
     await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
     await expectVerdict(name, etcd.clientUrls.join(), verdict);
   });
@@ -74,7 +74,7 @@ describe.each([
   });
 
   it.each([...names, ...clusterNames])(
-    `${verdict} on three members of the kit: %s`,
+    `${verdict} on a three-member test kit cluster: %s`,
     async (name) => {
       await using cluster = await startCluster(3, { behaveAs: '3.7', orderSeed });
       const [leader] = (await cluster.leader()).clientUrls;
@@ -83,7 +83,7 @@ describe.each([
   );
 
   it.each(clusterNames)(
-    'that are written for a cluster pass on a single kit member: %s',
+    'that need a cluster all pass on a single test kit member: %s',
     async (name) => {
       await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
       await expectVerdict(name, etcd.clientUrls.join(), 'pass');

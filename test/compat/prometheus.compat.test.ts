@@ -273,7 +273,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(await query(everDiffered, Date.now())).toEqual(['0', '0', '0']);
   });
 
-  it('has a case below for every alert about latency', async () => {
+  it('alerts about latency each have a test case in this file', async () => {
     const names = [...(await ourAlerts()), ...expressions.alerts].map(({ alert }) => alert);
     expect(new Set(names.filter((name) => ABOUT_LATENCY.test(name)))).toEqual(
       new Set(Object.values(LATENCY_ALERTS).flat()),
@@ -378,7 +378,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     ['EtcdMembersHaveDifferentData', 'etcd_ext_data_differing_peers'],
     ['EtcdDataNotCompared', 'etcd_ext_data_uncompared'],
     ['EtcdOlderPermissionRules', 'etcd_ext_auth_older_peers'],
-  ])('raises %s only while it lasts', async (alert, metric) => {
+  ])('raises the alert %s for a lasting condition, but not for a brief one', async (alert, metric) => {
     expect(await query(metric)).toEqual(['0', '0', '0']);
     const test = {
       interval: '1m',

@@ -81,7 +81,7 @@ async function compare(steps: (server: Server) => Promise<unknown>): Promise<voi
 }
 
 describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
-  it('runs out with NOSPACE, also after a restart, until compact, defrag and disarm', async () => {
+  it('exhaustion raises NOSPACE, which survives a restart and clears after compact, defrag and disarm', async () => {
     await startBoth(['--quota-backend-bytes=524288']);
     await compare(async (server) => {
       const told: unknown[] = [];
@@ -141,7 +141,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
     });
   });
 
-  it('is kept free by a compaction every two seconds', async () => {
+  it('is freed of old revisions by periodic auto-compaction, as in etcd', async () => {
     await startBoth(['--auto-compaction-mode=periodic', '--auto-compaction-retention=2s']);
     await compare(async (server) => {
       let puts = 0;
@@ -199,7 +199,7 @@ describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
     ['--quota-backend-bytes=0'],
     ['--quota-backend-bytes=-5'],
     ['--quota-backend-bytes=8589934593'],
-  ])('has the quota set by %s', async (flag) => {
+  ])('has the same reported quota as in etcd with %s', async (flag) => {
     await startBoth([flag]);
     await compare(async (server) => {
       const { dbSizeQuota } = await statusOf(server);

@@ -162,7 +162,7 @@ describe.runIf(restorers.length > 0)('a Raft snapshot', () => {
       }
     });
 
-    it(`is received from etcd ${version}`, async () => {
+    it(`sent by etcd ${version} can be loaded by this server`, async () => {
       const etcd = await Server.start({ label: `etcd ${version}`, command: [server] });
       const learner = await addLearner(etcd);
       const follower = await Follower.start(await startLeader(), learner);

@@ -10,14 +10,14 @@ import { startEtcd } from '../../src/index.ts';
 
 const OPTIONS = { includeDirs: ['proto'], keepCase: true, longs: String };
 
-it('loads each proto file on its own', () => {
+it('the stock gRPC proto loader can load each proto file on its own', () => {
   const names = readdirSync('proto', { recursive: true, encoding: 'utf8' });
   const files = names.filter((name) => name.endsWith('.proto'));
   expect(files.length).toBeGreaterThan(10);
   for (const file of files) expect(loadSync(file, OPTIONS), file).not.toEqual({});
 });
 
-it('puts, reads, watches and reports errors', async () => {
+it("a stock grpc-js client can put, read and watch keys, and receives etcd's errors", async () => {
   await using etcd = await startEtcd();
   const { host } = new URL(must(etcd.clientUrls[0], 'a client URL'));
   const definitions = loadSync('etcdserverpb/rpc.proto', OPTIONS);

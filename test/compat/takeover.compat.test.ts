@@ -26,11 +26,11 @@ import {
 type Snapshots = 'no snapshot' | 'a snapshot' | 'a snapshot without its file';
 const OFTEN = '--snapshot-count=10';
 
-describe.each(RELEASES)('etcd %s', (version) => {
+describe.each(RELEASES)('after etcd-node takes over a data directory of etcd %s', (version) => {
   const cases: Snapshots[] = ['no snapshot', 'a snapshot'];
   if (version === REFERENCE_VERSION) cases.push('a snapshot without its file');
 
-  it.each(cases)('is taken over with %s, after a kill and after a stop', async (snapshots) => {
+  it.each(cases)('with %s, it serves the same state as etcd, whether etcd was killed or stopped', async (snapshots) => {
     const { ours, go, ctl } = await programsWith(version);
     const flags = [...flagsFor(go), ...(snapshots === 'no snapshot' ? [] : [OFTEN])];
     await withCluster({ ctl, flags }, async (cluster) => {
@@ -68,7 +68,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
     });
   });
 
-  it('sends a snapshot from which a new member lists the same members', async () => {
+  it('it sends a snapshot that gives a new member the same member list', async () => {
     const { ours, go, ctl } = await programsWith(version);
     await withCluster(
       { ctl, flags: [...flagsFor(go), '--snapshot-count=500'] },
@@ -93,7 +93,7 @@ describe.each(RELEASES)('etcd %s', (version) => {
   });
 });
 
-it('keeps a learner that etcd 3.5.16 lists as a voter since its update', async () => {
+it('a takeover keeps a learner as a learner, although etcd 3.5.16 lists it as a voter after member update', async () => {
   const { ours, go, ctl } = await programsWith('3.5.16');
   await withCluster({ ctl, flags: [OFTEN] }, async (cluster) => {
     await cluster.bootstrap([go]);

@@ -10,8 +10,8 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const OPERATIONS = Number(process.env['OPS'] ?? 20_000);
 const BUILD_MS_MAX = 400_000;
 
-describe('differential test', { tags: 'ci-long' }, () => compare(OPERATIONS));
-describe('short differential test', () => compare(5000));
+describe('in a differential test, the server', { tags: 'ci-long' }, () => compare(OPERATIONS));
+describe('in a short differential test, the server', () => compare(5000));
 
 function compare(operations: number): void {
   const servers: Server[] = [];

@@ -53,7 +53,7 @@ async function restoredBy(commit: string): Promise<string> {
 const FIRST_WITH_V2 = RELEASES.indexOf('475e55d');
 
 it.each(RELEASES.slice(0, FIRST_WITH_V2))(
-  '%s restores only the v3 keys of a backup with v2 data',
+  'release %s restores only the v3 keys of a backup with v2 data',
   { tags: 'ci-long' },
   async (commit) => {
     await expectOnlyV3(await restoredBy(commit));
@@ -62,7 +62,7 @@ it.each(RELEASES.slice(0, FIRST_WITH_V2))(
 
 for (const commit of RELEASES.slice(FIRST_WITH_V2)) {
   const tags = commit === NEWEST_RELEASE ? [] : ['ci-long'];
-  it(`${commit} restores a backup with its v2 data`, { tags }, async () => {
+  it(`release ${commit} restores a backup with its v2 data`, { tags }, async () => {
     await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(commit) });
     expect(await etcd.dump()).toEqual({ three: '3' });
     const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');

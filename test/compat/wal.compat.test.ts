@@ -145,7 +145,7 @@ describe.each(commands)('with %s', (command) => {
   });
 
   test.each(['SIGTERM', 'SIGKILL'] as const)(
-    'reads every put from the WAL that etcd leaves after %s',
+    'this server reads every put from the WAL that etcd leaves after %s',
     async (signal) => {
       const dir = await dataDir();
       const etcd = await startEtcd(command, dir);

@@ -149,7 +149,7 @@ function eventsOf(streams: readonly Stream[]): Record<string, string[]> {
   return Object.fromEntries(watches.map(([id, { events }]) => [id, [...events]]));
 }
 
-it('every server sends the same events, directly and through the proxy', async () => {
+it('etcd 3.4, etcd 3.7 and this server send the same watch events, directly and through grpc-proxy', async () => {
   const old = await runWorkload(SERVERS['3.4']);
   const [current, ours] = [await runWorkload(SERVERS['3.7']), await runWorkload(SERVERS.node)];
   expect(Object.values(current.events).flat().length).toBeGreaterThan(OPERATIONS);
@@ -160,8 +160,8 @@ it('every server sends the same events, directly and through the proxy', async (
   expect(old.untrue).not.toEqual([]);
 });
 
-describe.each(Object.entries(SERVERS))('with %s', (_, command) => {
-  it('history is complete, directly and through the proxy', async () => {
+describe.each(Object.entries(SERVERS))('with the server %s', (_, command) => {
+  it('history() returns every revision of a key, directly and through grpc-proxy', async () => {
     const { client, proxied } = await setUp(command);
     for (let i = 0; i < 60; i++) await client.put('deleted', `${i}`);
     await client.delete('deleted');
@@ -172,7 +172,7 @@ describe.each(Object.entries(SERVERS))('with %s', (_, command) => {
     expect((await Promise.all(histories)).map(({ length }) => length)).toEqual([61, 0, 61, 0]);
   });
 
-  it('the proxy responds to one progress request on an idle store', async () => {
+  it('grpc-proxy responds to a single watch progress request while the store is idle', async () => {
     const { client, proxy, streamsTo } = await setUp(command);
     const { revision } = await client.put('a', '1');
     const streams = streamsTo(new URL(proxy.url).host);

@@ -9,7 +9,7 @@ import { findBinaries } from './binaries.ts';
 const { node, go } = await findBinaries();
 
 it.each(Object.entries({ node, go }))(
-  '%s reads the cookie and the subprotocol, but no header',
+  "the %s server takes a WebSocket's auth token from the cookie or subprotocol, and ignores token headers",
   async (label, command) => {
     const server = await Server.start({ label, command, flags: ['--bcrypt-cost=4'] });
     onTestFinished(() => server.close());

@@ -153,7 +153,7 @@ describe('the archive', () => {
 });
 
 describe('the build', () => {
-  it('refuses a Node with another checksum', async () => {
+  it('refuses a Node binary whose checksum does not match', async () => {
     // A checkout of its own, whose cache holds something else under the pinned version.
     await run(['cp', '-r', 'scripts', 'packaging', 'package.json', data]);
     const bin = join(data, `node_modules/.cache/embedded-node/${pinned.version}-x64/bin`);
@@ -165,7 +165,7 @@ describe('the build', () => {
     );
   });
 
-  it('runs npm where no program has that name, as on Windows', async () => {
+  it('finds npm through npm_execpath if it is not on the PATH', async () => {
     const npm = realpathSync(await run(['which', 'npm']));
     const script = [process.execPath, 'scripts/package.mjs', '--only=sbom', `--out=${data}`];
     expect(await run(['env', `PATH=${data}`, `npm_execpath=${npm}`, ...script])).toContain(
@@ -182,7 +182,7 @@ describe('the build', () => {
 });
 
 describe('on a host without Node', () => {
-  it('the name of a copy or a link selects the program', async () => {
+  it('the executable chooses which program to run from the name of its copy or link', async () => {
     await link(join(root, 'bin/etcd'), join(root, 'bin/etcdutl-3.7'));
     await symlink('etcd', join(root, 'bin/my-etcdctl'));
     await symlink('etcdctl', join(root, 'bin/e'));
@@ -256,7 +256,7 @@ describe('on a host without Node', () => {
     expect(String(message)).toContain('"created":true');
   });
 
-  it.each(['path', 'abstract'])('the main process notifies a socket of kind %s', async (kind) => {
+  it.each(['path', 'abstract'])('the main process sends its readiness notification to a NOTIFY_SOCKET of kind %s', async (kind) => {
     const abstract = `@etcd-archive-${process.pid}`;
     const receiver = await NotifyReceiver.listen(kind === 'path' ? join(data, 'notify') : abstract);
     onTestFinished(() => receiver.close());
@@ -268,7 +268,7 @@ describe('on a host without Node', () => {
     expect(readlinkSync(`/proc/${pid}/exe`)).toMatch(/\/bin\/etcd$/);
   });
 
-  it('a member says so if it cannot notify', async () => {
+  it('a member logs the failure and keeps serving if it cannot reach NOTIFY_SOCKET', async () => {
     const flags = memberFlags({ ...address, dataDir: '/data/member' });
     await start(['etcd', ...flags], { NOTIFY_SOCKET: '/data/none' }).saw('failed to notify');
     expect(await etcdctl('put', 'a', 'b')).toBe('OK');
@@ -280,7 +280,7 @@ describe('on a host without Node', () => {
     [{ NODE_OPTIONS: `${OLD_SPACE} --max-semi-space-size=64` }, 64, '1'],
     [{ NODE_OPTIONS: OLD_SPACE, MALLOC_ARENA_MAX: '4' }, 8, '4'],
   ])(
-    'a member applies its default memory settings unless %o overrides them',
+    'a member applies the default memory settings that the environment %o does not override',
     async (env, semiSpace, arenas) => {
       const { pid } = await startMember([], env);
       const metrics = await (await fetch(`${address.url}/metrics`)).text();
@@ -299,7 +299,7 @@ describe('on a host without Node', () => {
     expect(String(stderr)).toContain('Flow sequence');
   });
 
-  it('a member starts if it may neither execute itself nor keep an addon in memory', async () => {
+  it('a member starts even if execve and memfd_create are denied', async () => {
     const refusals = ['--inject=execve:error=EPERM:when=2', '--inject=memfd_create:error=EPERM'];
     // With -D, the member itself is the child. `env` makes the first execve that strace counts.
     const strace = [
@@ -344,7 +344,7 @@ describe('on a host without Node', () => {
     expect(await etcdctl('get', 'a')).toBe(`a\n${proxy}`);
   });
 
-  it('dev, run, serve and go-package work', async () => {
+  it('the dev, run, serve and go-package commands succeed', async () => {
     await writeFile(join(data, 'seed.yaml'), 'a: b');
     const get = ['--', '/bin/etcdctl', 'get', 'a'];
     expect(await outputOf('etcd', 'run', '--auth', '--seed=/data/seed.yaml', ...get)).toBe('a\nb');
@@ -362,7 +362,7 @@ describe('on a host without Node', () => {
   });
 });
 
-describe.concurrent('the lab', { timeout: LAB_MS_MAX }, () => {
+describe.concurrent('the Patroni lab in the archive', { timeout: LAB_MS_MAX }, () => {
   /** Runs on this machine, which has Patroni. A `node` that fails comes first on the PATH. */
   async function lab(files: Record<string, unknown>, ...args: string[]): Promise<string> {
     const cwd = await mkdtemp(join(directory, 'lab-'));
@@ -382,7 +382,7 @@ describe.concurrent('the lab', { timeout: LAB_MS_MAX }, () => {
     }
   }
 
-  it('has its scenarios', async () => {
+  it('lists its built-in scenarios when run without one', async () => {
     await expect(lab({}, 'run')).rejects.toThrow('dcs-wiped');
   });
 
@@ -392,7 +392,7 @@ describe.concurrent('the lab', { timeout: LAB_MS_MAX }, () => {
     expect(await lab({ 'a.yml': scenario }, 'run', 'a.yml')).toContain('restored from its backup');
   });
 
-  it('starts the worker and the relays of its sandbox', async () => {
+  it('can start the helper processes of its sandbox', async () => {
     // Each node reaches etcd on its own loopback address, which takes a relay.
     const both = { 'bootstrap.dcs.synchronous_mode': true, etcd3: { host: '127.0.0.1:2379' } };
     const [a, b] = filesWith({ both });

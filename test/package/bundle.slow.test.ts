@@ -64,13 +64,13 @@ describe.each([
 it.each([
   ['out.cjs', []],
   ['out.mjs', ['--format=esm', BANNER]],
-])('the client in %s leaves out the server, and needs no node_modules', async (name, flags) => {
+])('a client-only bundle (%s) omits the server and runs without node_modules', async (name, flags) => {
   const file = join(root, name);
   expect(await outputOf(IMPORT + CLIENT, file, flags)).toBe('b');
   expect((await stat(file)).size).toBeLessThan(CLIENT_BYTES_MAX);
 });
 
-it('the required test kit works in a CommonJS bundle', async () => {
+it('the test kit works in a CommonJS bundle when loaded with require()', async () => {
   expect(await outputOf(REQUIRE + KIT, join(project, 'out.cjs'), [])).toBe('b');
 });
 
@@ -94,7 +94,7 @@ it('webpack leaves bcrypt in node_modules, where it finds its addon', async () =
 
 // Vitest 3.0 starts Node with the condition `module`.
 it.each(['node', 'module'])(
-  'Node loads one copy of the library with the condition %s',
+  'import and require load the same copy of the library with --conditions=%s',
   async (condition) => {
     const source = `${BOTH}
     import { test } from 'etcd-node/jest';

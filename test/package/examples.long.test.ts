@@ -16,7 +16,7 @@ it('the embedded example passes, and fails if its watch has no start revision', 
   await expect(run(['npm', 'test'], project)).rejects.toMatchObject(failure);
 });
 
-it("cluster-member joins Go's etcd as a voter", async () => {
+it("the cluster-member example joins Go's etcd as a voter", async () => {
   const project = await installedExample('cluster-member');
   const ports = await Promise.all(Array.from({ length: 4 }, freePort));
   const path = `${dirname(await referenceProgram('etcd'))}:${process.env['PATH']}`;
@@ -26,7 +26,7 @@ it("cluster-member joins Go's etcd as a voter", async () => {
   expect(output).toMatch(/started\W+node .* false /);
 });
 
-it('patroni-lab passes, and fails without synchronous_mode', { timeout: TIMEOUT_MS }, async () => {
+it('the patroni-lab example passes as shipped, and fails without synchronous_mode', { timeout: TIMEOUT_MS }, async () => {
   const project = await installedExample('patroni-lab');
   const report = () => readFile(join(project, 'patroni-results/partition.xml'), 'utf8');
   await run(['npm', 'test'], project);

@@ -40,7 +40,7 @@ async function expectCleanStop(name: string, container: Program): Promise<void> 
   expect(await container.end(), container.log).toEqual({ code: 0, signal: null });
 }
 
-it("has the official image's command, ports, working directory and programs", async () => {
+it("the image has the official image's command, ports, working directory and programs", async () => {
   const [{ Config }] = JSON.parse(await podman.run('image', 'inspect', IMAGE));
   expect(Config.Entrypoint ?? []).toEqual([]);
   expect(Config).toMatchObject({
@@ -54,7 +54,7 @@ it("has the official image's command, ports, working directory and programs", as
   expect(output.match(/^etcd\w* version: 3\.7\.5$/gim)).toHaveLength(3);
 });
 
-it('keeps its data in a volume, with a read-only root and no capabilities', async () => {
+it('a container keeps its data in a volume, with a read-only root and no capabilities', async () => {
   const options = [...LOCKED_DOWN, '--volume=data:/var/lib/etcd', IMAGE];
   const first = podman.start('first', ...options);
   await first.saw(READY);
@@ -70,7 +70,7 @@ it('keeps its data in a volume, with a read-only root and no capabilities', asyn
   expect(await etcdctl('second', 'get', 'greeting', '--print-value-only')).toBe('hello');
 });
 
-it("starts with the Testcontainers modules' commands, and logs what they wait for", async () => {
+it("the image starts with the Testcontainers modules' commands, and logs what they wait for", async () => {
   const peers = ['--listen-peer-urls', '--initial-advertise-peer-urls'].flatMap((flag) => [
     flag,
     'http://0.0.0.0:2380',
@@ -85,7 +85,7 @@ it("starts with the Testcontainers modules' commands, and logs what they wait fo
   await etcdctl('go', 'endpoint', 'health');
 });
 
-it('may write to new volumes at the usual paths', async () => {
+it('a container can write to new volumes mounted at the usual data paths', async () => {
   const paths = ['/var/etcd', '/etcd', '/etcd-data', '/etcd_data', '/data', '/data.etcd'];
   // Docker gives a new volume the owner of the image's directory.
   const volumes = paths.map((path, i) => `--volume=usual${i}:${path}`);
@@ -101,7 +101,7 @@ it('may write to new volumes at the usual paths', async () => {
   );
 });
 
-it('names the cause if root owns the mount, and starts there with RUN_AS=0', async () => {
+it('a container logs "permission denied" on a root-owned mount, and starts there if built with RUN_AS=0', async () => {
   const mount = `--volume=${await podman.hostDirectory()}:/etcd`;
   const command = ['etcd', '-advertise-client-urls=http://etcd:2379', '-listen-client-urls'];
   command.push('http://0.0.0.0:2379', '--data-dir', '/etcd');
@@ -113,7 +113,7 @@ it('names the cause if root owns the mount, and starts there with RUN_AS=0', asy
   await etcdctl('root', 'endpoint', 'health');
 });
 
-it("starts on the mount of jetcd's launcher with TC_USER=0, or as the mount's owner", async () => {
+it("a container starts on a mount like that of jetcd's launcher if run as root or as the mount's owner", async () => {
   const command = ['etcd', '--name', 'etcd0', ...ANY_CLIENT, '--data-dir', '/data.etcd'];
   const start = async (name: string, ...user: string[]) => {
     const directory = await podman.hostDirectory();
@@ -132,7 +132,7 @@ it("starts on the mount of jetcd's launcher with TC_USER=0, or as the mount's ow
   }
 });
 
-it('serves the control API', async () => {
+it("a container can serve the test kit's control API", async () => {
   const kit = podman.start('kit', ...LOCKED_DOWN, IMAGE, 'etcd', 'serve', '--control');
   await kit.saw('}\n');
   const { ETCD_CONTROL_URL, ETCD_CONTROL_TOKEN } = JSON.parse(kit.output);
@@ -149,7 +149,7 @@ it('serves the control API', async () => {
   await expectCleanStop('kit', kit);
 });
 
-it('forms the cluster of the Patroni compose file, which serves after a member stops', async () => {
+it('the Patroni compose file forms an etcd cluster that keeps serving after a member stops', async () => {
   const text = await readFile('docs/patroni/compose.yaml', 'utf8');
   const { services } = parse(text, { merge: true });
   const names = ['etcd1', 'etcd2', 'etcd3'];

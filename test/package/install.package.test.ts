@@ -44,19 +44,19 @@ function install(): Promise<string> {
   return machine.sh('dpkg --install /tmp/etcd.deb </dev/null >/tmp/dpkg.log 2>&1');
 }
 
-it('depends on libraries but not on Node, and provides etcd-client and etcd-server', async () => {
+it('the deb depends on libraries but not on Node, and provides etcd-client and etcd-server', async () => {
   const field = (name: string) => machine.sh(`dpkg-deb --field /tmp/etcd.deb ${name}`);
   expect(await field('Package')).toBe('etcd');
   expect(await field('Depends')).toBe('libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6');
   expect(await field('Provides')).toBe('etcd-client, etcd-server');
 });
 
-it('includes the Node version in the package version', async () => {
+it('the package version includes the Node version', async () => {
   expect(await machine.sh('dpkg-deb --field /tmp/etcd.deb Version')).toBe(VERSION);
   expect(await machine.sh(`rpm -qp --qf '%{EVR}' /tmp/etcd.rpm`)).toBe(VERSION);
 });
 
-it('lists every file in SHA256SUMS', async () => {
+it('SHA256SUMS lists every built file', async () => {
   const { version } = manifest;
   expect((await machine.sh('cd /tmp; sha256sum --check SHA256SUMS')).split('\n')).toEqual([
     `etcd-node-${version}.tgz: OK`,
@@ -69,7 +69,7 @@ it('lists every file in SHA256SUMS', async () => {
   ]);
 });
 
-it('has an SBOM of the packages in the deb and in the web UI, Node, and no others', async () => {
+it('the SBOM lists exactly Node and the packages in the deb and in the web UI', async () => {
   const sbom = JSON.parse(await machine.sh('cat /tmp/*.cdx.json'));
   expect(sbom.metadata.component).toMatchObject({ name: 'etcd-node', version: manifest.version });
   const licenses = await machine.sh(
@@ -83,7 +83,7 @@ it('has an SBOM of the packages in the deb and in the web UI, Node, and no other
   expect(new Set(sbom.components.map(({ name }: { name: string }) => name))).toEqual(shipped);
 });
 
-it('installs the programs, user, unit and sample configuration, and starts nothing', async () => {
+it('the deb installs the programs, user, unit and sample configuration, and starts nothing', async () => {
   await forgetEtcd();
   await install();
   const paths = ['/usr/bin/etcd', '/etc/etcd/etcd.conf.yml', UNIT, '/var/lib/etcd'];
@@ -121,7 +121,7 @@ it('removal and purge delete the programs, but keep data and an edited configura
   expect(await machine.sh('getent passwd etcd | cut -d: -f1')).toBe('etcd');
 });
 
-it('keeps an existing user, directories and configuration when it replaces etcd-server', async () => {
+it('the deb keeps an existing user, directories and configuration when it replaces etcd-server', async () => {
   await forgetEtcd();
   await machine.sh(`
     groupadd --system etcd
@@ -167,7 +167,7 @@ it('the RPM has the files of the deb, and can be installed and removed', async (
   expect(await machine.sh('ls -d /var/lib/etcd')).toBe('/var/lib/etcd');
 });
 
-it('keeps a symlink at /var/lib/etcd when the RPM replaces another package or is removed', async () => {
+it('a symlink at /var/lib/etcd survives when the RPM replaces another package or is removed', async () => {
   await machine.copy(await buildStandInRpm(folder), '/tmp/go.rpm');
   const rpm = 'rpm --dbpath /tmp/rpmdb --nodeps';
   await machine.sh(`${rpm} -i /tmp/go.rpm
@@ -199,7 +199,7 @@ describe.each([
     ['another configuration file', { '/etc/etcd/etcd.yaml': '' }],
     ['settings that name no data', { '/etc/default/etcd': '# ETCD_DATA_DIR=/a\nETCD_NAME=s1' }],
     ['a configuration that misses the data', { ...DATA, [CONFIG]: 'data-dir: /var/lib/etcd/new' }],
-  ])('blocks the start on a host with %s', async (_, files) => {
+  ])('blocks the service from starting if an earlier etcd installation left %s', async (_, files) => {
     expect(await blocksStart(files)).toBe(true);
   });
 
@@ -212,7 +212,7 @@ describe.each([
     ['data that our purge has left', { '/var/lib/etcd/default.etcd/member/snap/db/CURRENT': '' }],
     ['a unit in /etc', { ...DATA, '/etc/systemd/system/etcd.service': '[Service]' }],
     ['an earlier release of ours', { ...DATA, [UNIT]: 'Documentation=file:/usr/share/doc/etcd' }],
-  ])('allows the start on a host with %s', async (_, files) => {
+  ])('lets the service start on a host with %s', async (_, files) => {
     expect(await blocksStart(files)).toBe(false);
   });
 });

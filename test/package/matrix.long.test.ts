@@ -19,7 +19,7 @@ const NODES = ['20.19.0', '20.20.2', '22.24.0', '24.24.0', '26.15.1'];
 const root = await mkdtemp(join(tmpdir(), 'etcd-install-'));
 afterAll(() => rm(root, { recursive: true }));
 
-describe('from the tarball', { timeout: TIMEOUT_MS }, () => {
+describe('the package, installed from the tarball,', { timeout: TIMEOUT_MS }, () => {
   const project = join(root, 'tarball');
   let spec: string;
   beforeAll(async () => {
@@ -65,7 +65,7 @@ describe('from the tarball', { timeout: TIMEOUT_MS }, () => {
 });
 
 // It installs the same files as the tarball, so one runtime is enough.
-describe('from git', { timeout: TIMEOUT_MS }, () => {
+describe('the package, installed from git,', { timeout: TIMEOUT_MS }, () => {
   const spec = `git+file://${process.cwd()}`;
 
   it('runs after an install into a project', async () => {

@@ -34,7 +34,7 @@ describe('a Python project', () => {
   const test = firstCode(page, 'python', {});
   const withoutNode = (script: string) => shell(`PATH="$PWD/.venv/bin"\n${script}`, project);
 
-  it('passes after three commands, and fails if its test is wrong', async () => {
+  it('set up with the documented commands passes a correct test and fails a wrong one', async () => {
     await mkdir(project);
     await writeFile(join(project, 'test_job.py'), test);
     expect(await follow('## pytest', project)).toContain('1 passed');
@@ -43,7 +43,7 @@ describe('a Python project', () => {
     await expect(wrong).rejects.toMatchObject(failure('stdout', '1 failed'));
   });
 
-  it('keeps its pytest 6, on which the plugin works', async () => {
+  it('can install and use the plugin without upgrading from pytest 6', async () => {
     const script = `python3 -m venv .old; .old/bin/pip install -q pytest==6.2.5
       .old/bin/pip install -q /path/to/*.whl; .old/bin/pytest`;
     expect(await shell(script, project)).toMatch(/pytest-6\.2\.5.*1 passed/s);
@@ -54,7 +54,7 @@ describe('a Python project', () => {
     );
   });
 
-  it('has the programs, with their native modules, files and exit codes', async () => {
+  it('can run etcd-node, etcdctl and etcdutl from its virtual environment', async () => {
     const active = (script: string) => shell(`. .venv/bin/activate\n${script}`, project);
     expect(await active('etcdctl version')).toContain('3.7.5');
     await active('etcd-node run --auth --data-dir data -- etcdctl snapshot save a.db');
@@ -78,7 +78,7 @@ describe('a Go module', () => {
   const project = join(root, 'library');
   const test = firstCode(page, 'go', {});
 
-  it('passes after three commands, and fails if its test is wrong', async () => {
+  it('set up with the documented commands passes a correct test and fails a wrong one', async () => {
     await mkdir(project);
     await shell('go mod init example.com/app', project);
     await writeFile(join(project, 'app_test.go'), test);
@@ -87,7 +87,7 @@ describe('a Go module', () => {
     await expect(shell('go test', project)).rejects.toMatchObject(failure('stdout', 'job:lost'));
   });
 
-  it('passes under goleak', async () => {
+  it("that uses the fixture passes goleak's check for leaked goroutines", async () => {
     const checked = join(root, 'checked');
     await cp(project, checked, { recursive: true, filter: (path) => !/etcd(ctl|utl)$/.test(path) });
     await writeFile(join(checked, 'app_test.go'), test);
@@ -98,7 +98,7 @@ describe('a Go module', () => {
     expect(await shell('go get go.uber.org/goleak@v1.3.0; go test', checked)).toMatch(/^ok\s/m);
   });
 
-  it('lets its importers run go mod tidy', async () => {
+  it('that uses the fixture does not break go mod tidy for its importers', async () => {
     const importer = join(root, 'importer');
     await mkdir(importer);
     await writeFile(join(project, 'app.go'), 'package app\n');

@@ -72,7 +72,7 @@ async function listen(address: string): Promise<NotifyReceiver> {
 }
 
 it.each(['path', 'abstract'])(
-  'sends READY=1 from the main process to a socket of kind %s',
+  'the server sends READY=1 from the main process to a socket of kind %s',
   async (kind) => {
     const address = kind === 'path' ? join(folder, 'notify') : `@etcd-notify-${process.pid}`;
     const receiver = await listen(address);
@@ -93,7 +93,7 @@ it.each(['path', 'abstract'])(
   },
 );
 
-it('sends READY=1 through systemd-notify if started without the launcher', async () => {
+it('the server sends READY=1 through systemd-notify if started without the launcher', async () => {
   const address = join(folder, 'notify');
   const receiver = await listen(address);
   const command = [
@@ -109,7 +109,7 @@ it('sends READY=1 through systemd-notify if started without the launcher', async
   await program.saw(READY);
 });
 
-it('starts normally if NOTIFY_SOCKET is unset or has no listener', async () => {
+it('the server starts normally if NOTIFY_SOCKET is unset or has no listener', async () => {
   const alone = await start({});
   await alone.saw(READY);
   await alone.stop();
@@ -123,7 +123,7 @@ it('starts normally if NOTIFY_SOCKET is unset or has no listener', async () => {
 it.each([
   [{}, true, '1'],
   [{ NODE_OPTIONS: '--max-semi-space-size=2', MALLOC_ARENA_MAX: '4' }, false, '4'],
-])('applies the default memory settings unless %o overrides them', async (env, hasFlag, arenas) => {
+])('the launcher applies the default memory settings that the environment %o does not override', async (env, hasFlag, arenas) => {
   const program = await start({ env });
   await program.saw(READY);
   const words = (file: string) => readFileSync(`/proc/${program.pid}/${file}`, 'utf8').split('\0');

@@ -47,7 +47,7 @@ beforeAll(async () => {
 
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-it('contains the build, source maps, sources and docs, but no tests or code cache', () => {
+it('the npm package contains the build, source maps, sources and docs, but no tests or code cache', () => {
   const paths = packed.files.map(({ path }) => path);
   expect(paths).toEqual(
     expect.arrayContaining([
@@ -73,12 +73,12 @@ it('contains the build, source maps, sources and docs, but no tests or code cach
   expect(paths.filter((path) => unwanted.test(path))).toEqual([]);
 });
 
-it('installs the program', async () => {
+it('the npm package installs an etcd-node command that prints its version', async () => {
   const { stdout } = await run(join(folder, 'node_modules/.bin/etcd-node'), ['--version']);
   expect(stdout).toMatch(/^etcd Version: 3\.7\.5\n/);
 });
 
-it('can be embedded', { timeout: START_MS_MAX }, async () => {
+it('a project that installs the npm package can embed a member', { timeout: START_MS_MAX }, async () => {
   await writeFile(join(folder, 'main.mjs'), EMBEDDING);
   const { stdout } = await run(process.execPath, ['main.mjs'], {
     cwd: folder,
@@ -87,7 +87,7 @@ it('can be embedded', { timeout: START_MS_MAX }, async () => {
   expect(stdout).toBe('hello 2\n200 text/html; charset=utf-8\n');
 });
 
-it('can be embedded from CommonJS, as in Jest', async () => {
+it('a CommonJS project that installs the npm package can embed a member', async () => {
   await writeFile(
     join(folder, 'main.cjs'),
     `const { startEtcd, ValueError } = require('etcd-node');
@@ -102,7 +102,7 @@ it('can be embedded from CommonJS, as in Jest', async () => {
   expect(stdout).toBe('true 200 index.js\n');
 });
 
-it('ships types that a strict project can use', { timeout: INSTALL_MS_MAX }, async () => {
+it("the npm package's types compile in a strict TypeScript project", { timeout: INSTALL_MS_MAX }, async () => {
   const source = `import { startEtcd, type Etcd } from 'etcd-node';
     export const start = (): Promise<Etcd> => startEtcd({ memory: true, heartbeatInterval: 50 });`;
   await writeFile(join(folder, 'use.ts'), source);
@@ -113,7 +113,7 @@ it('ships types that a strict project can use', { timeout: INSTALL_MS_MAX }, asy
   await run(process.execPath, args, { cwd: folder });
 });
 
-it('ships doc comments for its options', async () => {
+it('the npm package ships doc comments for its options', async () => {
   const types = join(folder, 'node_modules/etcd-node/dist/esm');
   const files = ['config/options.d.ts', 'kit/embed/options.d.ts'].map((name) => join(types, name));
   const texts = await Promise.all(files.map((file) => readFile(file, 'utf8')));

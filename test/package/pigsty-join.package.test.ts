@@ -101,19 +101,19 @@ async function expectWhole(): Promise<void> {
   for (const host of inventory) expect(await operate('etcdctl get kept', host)).toBe('kept\nyes');
 }
 
-it('deploys one member, and adds a voter that the quorum needs', async () => {
+it("Pigsty's procedure deploys a one-member cluster and adds a second voter", async () => {
   await deploy(one);
   await add(two, false);
   await expectWhole();
 });
 
-it('adds a learner for the operator to promote, and restarts the others', async () => {
+it('a member added as a learner can be promoted, and the cluster survives restarts of the other members', async () => {
   expect(await change(`promote ${await add(three, true)}`)).toContain('promoted');
   for (const host of [one, two]) await launch(host);
   await expectWhole();
 });
 
-it('removes a member, which exits with 0, and adds it again', async () => {
+it('a removed member exits with code 0, and can be added again after a purge', async () => {
   expect(await change(`remove ${(await listed(three))[0]}`)).toContain('removed');
   expect(await three.ending()).toBe('exited 0');
   await purge(three);
@@ -123,13 +123,13 @@ it('removes a member, which exits with 0, and adds it again', async () => {
   await expectWhole();
 });
 
-it('purges all members, and deploys them again', async () => {
+it('a cluster can be deployed again after all its members are purged', async () => {
   await Promise.all(inventory.map(purge));
   await deploy(one, two, three);
   await expectWhole();
 });
 
-it('replaces a lost disk, and shows that it waits for a quorum until there is one', async () => {
+it('a wiped member reports that it is waiting to join, and rejoins under a new ID once there is a quorum', async () => {
   const [before] = await listed(two);
   await purge(two);
   await three.sh('systemctl stop etcd');

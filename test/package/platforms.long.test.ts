@@ -46,7 +46,7 @@ async function follow(text: string, files: Record<string, string> = {}): Promise
   return project;
 }
 
-describe('the newest', { timeout: TIMEOUT_MS }, () => {
+describe('the latest release of', { timeout: TIMEOUT_MS }, () => {
   beforeAll(async () => {
     const [tools, global] = [join(root, 'tools'), join(root, 'global')];
     const specs = NEWEST.map((name) => `${name}@latest`);
@@ -65,7 +65,7 @@ describe('the newest', { timeout: TIMEOUT_MS }, () => {
     return () => vi.unstubAllEnvs();
   }, TIMEOUT_MS);
 
-  it('npm makes the release files in a clone', async () => {
+  it('npm builds the release files in a git clone', async () => {
     const clone = join(root, 'clone');
     await run(['git', 'clone', '--quiet', '.', clone]);
     await run(
@@ -88,13 +88,13 @@ describe('the newest', { timeout: TIMEOUT_MS }, () => {
     await expectFirstUse(['node'], project);
   });
 
-  it('pnpm installs with the settings of the manual, and not without them', async () => {
+  it('pnpm installs the package only with the documented allowBuilds settings', async () => {
     await expect(follow('pnpm add')).rejects.toThrow('ERR_PNPM_IGNORED_BUILDS');
     const settings = firstCode(page, 'yaml', { containing: 'allowBuilds:' });
     await expectFirstUse(['node'], await follow('pnpm add', { 'pnpm-workspace.yaml': settings }));
   });
 
-  it("Yarn installs with Plug'n'Play", async () => {
+  it("Yarn installs the package with Plug'n'Play", async () => {
     const project = await follow('yarn add', { 'lazy.mjs': LAZY_PARTS });
     expect(await readdir(project)).toContain('.pnp.cjs');
     await expectFirstUse(['yarn', 'node'], project);
@@ -102,13 +102,13 @@ describe('the newest', { timeout: TIMEOUT_MS }, () => {
   });
 
   // Last, so that no other test finds these programs.
-  it('npm installs globally', async () => {
+  it('npm installs the package globally', async () => {
     await follow('npm install --global');
     expect(await readdir(join(root, 'global/bin'))).toEqual(['etcd-node', 'etcdctl', 'etcdutl']);
   });
 });
 
-it('runs on arm64, under qemu', { timeout: TIMEOUT_MS }, async () => {
+it('the package runs on arm64, under qemu', { timeout: TIMEOUT_MS }, async () => {
   const [project, node, preload] = [join(root, 'arm'), join(root, 'node'), join(root, 'self.cjs')];
   await install(tarball, project);
   // Child processes need qemu too, and a binfmt_misc entry would affect the whole machine.

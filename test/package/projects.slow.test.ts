@@ -62,7 +62,7 @@ beforeAll(async () => {
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
 it.each(['module', 'commonjs'])(
-  'a plain program runs the sample tests and exits (%s)',
+  'the sample tests pass without a test runner in a %s project, and the process exits',
   async (kind) => {
     const options = { cwd: project(kind), timeout: RUN_MS_MAX };
     const { stdout, stderr } = await run(process.execPath, ['main.js'], options);

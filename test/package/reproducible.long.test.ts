@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { run, TIMEOUT_MS } from './installation.ts';
 
-it('two runs give the same tarball', { timeout: 2 * TIMEOUT_MS }, async () => {
+it('two builds produce identical tarballs', { timeout: 2 * TIMEOUT_MS }, async () => {
   const root = await mkdtemp(join(tmpdir(), 'etcd-reproducible-'));
   onTestFinished(() => rm(root, { recursive: true }));
   const sums = [];

@@ -61,8 +61,8 @@ async function override(host: Host, ...settings: string[]): Promise<void> {
   await host.sh('systemctl daemon-reload');
 }
 
-describe.each(Object.entries(INSTALL))('the %s', (kind, install) => {
-  it('starts nothing, runs a member on request, and stops it on removal', async () => {
+describe.each(Object.entries(INSTALL))('the %s package', (kind, install) => {
+  it('starts no member on install, runs one when the service is started, and stops it on removal', async () => {
     const host = await boot(install);
     expect(await host.property('UnitFileState')).toBe('disabled');
     expect(await host.property('ActiveState')).toBe('inactive');
@@ -81,14 +81,14 @@ describe.each(Object.entries(INSTALL))('the %s', (kind, install) => {
     await host.sh(`test -f ${CONFIG}`);
   });
 
-  it('starts on a new disk at /var/lib/etcd', async () => {
+  it('runs a member on a new disk mounted at /var/lib/etcd', async () => {
     const host = await boot(install);
     await host.sh('mount -t tmpfs -o mode=755 disk /var/lib/etcd');
     expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
   });
 });
 
-it("is built for the host's Node with --node host", async () => {
+it("packages built with --node host depend on the host's Node and run on it", async () => {
   const flags = ['--node=host', '--only=deb', '--only=rpm', `--out=${join(directory, 'host')}`];
   const built = await run([process.execPath, 'scripts/package.mjs', ...flags]);
   const [deb = '', rpm = ''] = built.split('\n');
@@ -104,7 +104,7 @@ it("is built for the host's Node with --node host", async () => {
   }
 });
 
-it('is set up from the archive by the commands of the manual', async () => {
+it('the documented commands set up the service from the archive', async () => {
   const [archive = ''] = await buildPackages(directory, 'archive');
   const host = await network.boot({ [basename(archive)]: archive });
   const page = await readFile('docs/install.md', 'utf8');
@@ -121,12 +121,12 @@ it('is set up from the archive by the commands of the manual', async () => {
   expect(await host.sh('head -qc 20 /usr/local/bin/etcd*')).toBe('etcd\netcdctl\netcdutl');
 });
 
-it('is installed on a system that leaves out documentation', async () => {
+it('the package installs on a system that excludes documentation files', async () => {
   const host = await boot("dpkg --path-exclude='/usr/share/doc/*' --install /srv/etcd.deb");
   expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
 });
 
-it('starts without netlink sockets, a writable /proc or executable memory', async () => {
+it('the service starts without netlink sockets, a writable /proc or executable memory', async () => {
   const host = await boot();
   for (const settings of [
     'ReadOnlyPaths=/proc',
@@ -141,7 +141,7 @@ it('starts without netlink sockets, a writable /proc or executable memory', asyn
   expect(await host.journal()).toContain('failed to detect default host');
 });
 
-it('gives a hint if a part of the data directory belongs to root', async () => {
+it('the service logs a hint if part of the data directory belongs to root', async () => {
   const host = await boot();
   await override(host, 'Restart=no');
   await host.sh('systemctl start etcd; systemctl stop etcd');
@@ -160,7 +160,7 @@ it('gives a hint if a part of the data directory belongs to root', async () => {
   }
 });
 
-it('restarts a member that has crashed, but not one that was removed', async () => {
+it('systemd restarts a member that has crashed, but not one that was removed', async () => {
   const leader = await boot();
   const host = await boot();
   await leader.write(
@@ -192,7 +192,7 @@ it('restarts a member that has crashed, but not one that was removed', async () 
   }
 });
 
-it('logs to the journal with priorities, if it is configured to', async () => {
+it('the service logs to the journal with priorities, if it is configured to', async () => {
   const host = await boot();
   await host.sh(`sed -i 's#^log-outputs:.*#log-outputs: [systemd/journal]#' ${CONFIG}`);
   await host.sh('systemctl start etcd');
@@ -272,7 +272,7 @@ describe('an upgrade', () => {
   });
 });
 
-it('has maintainer scripts and units that lintian accepts', async () => {
+it("lintian accepts the deb's maintainer scripts and units", async () => {
   const checks = 'scripts,maintainer-scripts/systemctl,maintainer-scripts/diversion,init-d,systemd';
   // The added line shows that lintian reports a fault. The programs would only take it longer.
   const change = `rm usr/bin/*; echo 'systemctl start etcd' >>DEBIAN/postrm`;
@@ -282,7 +282,7 @@ it('has maintainer scripts and units that lintian accepts', async () => {
   );
 });
 
-describe('the start timeout', () => {
+describe("systemd's start timeout", () => {
   const TWO = 'initial-cluster: etcd-1=http://10.10.10.10:2380,etcd-2=http://10.10.10.11:2380';
   const TIMEOUT_SECONDS = 10;
 
@@ -290,7 +290,7 @@ describe('the start timeout', () => {
     ['a plain member', '', /^waiting for a leader/],
     ['a founder', `${JOIN}\next-join-may-found: true`, /^waiting to join the cluster: \w/],
   ])(
-    'ends the wait of %s that reaches no peer, and the status says why',
+    "expires for %s that reaches no peer, and the unit's status says what it waited for",
     async (_, more, status) => {
       const [host, peer] = [await boot(), await boot()];
       for (const each of [host, peer])

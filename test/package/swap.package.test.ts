@@ -200,7 +200,7 @@ describe('a cluster of Debian’s etcd-server', () => {
   });
 });
 
-describe('a single member of Debian’s etcd-server', () => {
+describe('a single member migrated from Debian’s etcd-server package', () => {
   /** Boots a host whose member has one key, and a name from /etc/default/etcd. */
   async function bootMember(): Promise<Host> {
     const host = await boot();
@@ -221,7 +221,7 @@ describe('a single member of Debian’s etcd-server', () => {
     ['apt, which purges at once', `${APT} install --purge /srv/etcd.deb`],
     ['dpkg', 'dpkg --install /srv/etcd.deb; dpkg --purge etcd-server'],
     ['0.7.0, then upgraded', `${APT} install /srv/old.deb; ${APT} install /srv/etcd.deb; ${PURGE}`],
-  ])('comes back after a reboot when replaced by %s', async (_, script) => {
+  ])('serves after a reboot if the package was replaced by %s', async (_, script) => {
     const host = await bootMember();
     if (script.includes('old.deb')) await provideNode(host);
     await host.sh(script);
@@ -232,7 +232,7 @@ describe('a single member of Debian’s etcd-server', () => {
     expect(await host.sh('find /etc/rc?.d -name "*etcd"')).toBe('');
   });
 
-  it('keeps the data directory that a drop-in names', async () => {
+  it('keeps the data directory that a systemd drop-in sets', async () => {
     const host = await boot();
     const dropIn = '[Service]\nEnvironment=ETCD_NAME=mine ETCD_DATA_DIR=/home/etcd/data';
     await host.write('/etc/systemd/system/etcd.service.d/override.conf', dropIn);
@@ -242,7 +242,7 @@ describe('a single member of Debian’s etcd-server', () => {
     await expectMember(host);
   });
 
-  it('does not displace a second data directory that 0.7.0 created beside its own', async () => {
+  it("keeps using the data directory that 0.7.0 created if Debian's directory exists too", async () => {
     const host = await bootMember();
     await provideNode(host);
     await host.sh(`${APT} install /srv/old.deb; systemctl start etcd; etcdctl put leader pg2`);
@@ -259,7 +259,7 @@ describe('a single member of Debian’s etcd-server', () => {
     await expectMember(host);
   });
 
-  it('keeps the configuration file to which an operator moved it under 0.7.0', async () => {
+  it('keeps using the etcd.conf.yml that an operator edited under 0.7.0', async () => {
     const host = await bootMember();
     await provideNode(host);
     await host.sh(`${APT} install /srv/old.deb
@@ -324,7 +324,7 @@ describe('another package named etcd, of version 3.7.6', () => {
     );
   });
 
-  it('counts as a downgrade from our deb', async () => {
+  it("cannot replace our deb without apt's --allow-downgrades", async () => {
     const host = await boot();
     const control =
       'Package: etcd\nVersion: 3.7.6-1\nArchitecture: all\nMaintainer: -\nDescription: -';

@@ -10,7 +10,7 @@ describe.each([
   { cores: 3, env: {}, size: '' },
   { cores: 4, env: {}, size: '16' },
   { cores: 64, env: { UV_THREADPOOL_SIZE: '6' }, size: '6' },
-])('with $cores cores and $env', ({ cores, env, size }) => {
+])('with $cores cores and the environment $env', ({ cores, env, size }) => {
   it(`the executable runs with UV_THREADPOOL_SIZE=${size}`, () => {
     expect({ ...env, ...threadPoolSetting(cores, env) }.UV_THREADPOOL_SIZE ?? '').toBe(size);
   });

@@ -51,8 +51,8 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
 /** These have the maintainer scripts, unit and configuration of eefdbee. */
 const REPEATS = IS_FULL ? [] : ['6dedf14', '475e55d', '91097d9b'];
 
-describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))('from %s', (commit) => {
-  it.each(Object.entries(MANAGERS))('the %s keeps data and settings', async (kind, manager) => {
+describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))('an upgrade from release %s', (commit) => {
+  it.each(Object.entries(MANAGERS))('with the %s package keeps data and settings', async (kind, manager) => {
     const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
     onTestFinished(() => machine.close());
     const install = async (paths: string[]) => {

@@ -6,7 +6,7 @@ import { startEtcd } from '../../src/index.ts';
 
 const WAIT = { timeout: 10_000 };
 
-it.each(['/v3/watch', '/v3/kv/put'])('releases the body of %s after its deadline', async (path) => {
+it.each(['/v3/watch', '/v3/kv/put'])('the server frees the unfinished body of a timed-out %s request when the client disconnects', async (path) => {
   await using etcd = await startEtcd();
   const before = requestMemory.bytes;
   const { hostname, port } = new URL(String(etcd.clientUrls[0]));

@@ -64,7 +64,7 @@ it.each([
   ['a v2 member list', http('GET', '/v2/members')],
   ['a new v2 user', http('PUT', '/v2/auth/users/new', { user: 'new', password: 'gone' })],
   ['a new v2 password', http('PUT', '/v2/auth/users/root', { user: 'root', password: 'gone' })],
-])('hashes nothing for %s whose client has left', async (what, send) => {
+])('the server skips the queued password hash for %s if the client has disconnected', async (what, send) => {
   const url = await start(what === 'a v2 read');
   let release = (): void => {};
   const held = new Promise<void>((resolve) => {

@@ -27,7 +27,7 @@ afterAll(async () => {
   await server?.close();
 });
 
-describe('broken gRPC requests', () => {
+describe('given invalid requests, the server', () => {
   for (const fault of FAULTS) {
     it(fault.name, async () => {
       expect(await rawCall(server.port, fault)).toBe(fault.answer);
@@ -47,7 +47,7 @@ describe('broken gRPC requests', () => {
     ]);
   });
 
-  it('refuses the same sizes over JSON', async () => {
+  it('refuses an oversized JSON request with status 400, or 429 above the transport limit', async () => {
     const answers: string[] = [];
     for (const size of [1.6 * MIB, 2.1 * MIB]) {
       const value = Buffer.alloc(size, 120).toString('base64');
@@ -63,7 +63,7 @@ describe('broken gRPC requests', () => {
   });
 });
 
-describe('broken connections', () => {
+describe('given broken connections, the server', () => {
   const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
   const head = 'POST /v3/kv/range HTTP/1.1\r\nHost: a\r\n';
   const cases: readonly [string, Buffer | string, RegExp][] = [
@@ -86,12 +86,12 @@ describe('broken connections', () => {
     });
   }
 
-  it('still serves requests afterwards', async () => {
+  it('keeps serving other clients', async () => {
     await expectAlive();
   });
 });
 
-describe('many and vanishing clients', { timeout: 120_000 }, () => {
+describe('with many idle or disconnected clients, the server', { timeout: 120_000 }, () => {
   it(`releases the resources of ${CONNECTIONS} idle connections`, async () => {
     const before = await usage();
     const sockets: Socket[] = [];

@@ -77,7 +77,7 @@ it.each(Object.entries(BODIES))(
   },
 );
 
-it('the member still accepts writes after the malformed requests', async () => {
+it('a member accepts writes after it has received malformed requests', async () => {
   const key = Buffer.from('k').toString('base64');
   const answer = await post(etcd, 'kv/put', { key, value: key });
   expect(answer.status).toBe(200);

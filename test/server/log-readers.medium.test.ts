@@ -50,7 +50,7 @@ const VERBOSE = ['--log-level=debug'];
 beforeEach(({ skip }) => skip(!IS_POSIX));
 
 it.each(['pipe', 'socket'])(
-  'serves and stops while the %s of its log is not read',
+  'a member serves requests and exits on SIGTERM even if it logs to a %s that is never read',
   async (kind) => {
     using fifo = new Fifo().fill();
     const { child, exited, put, metrics } = await start(
@@ -64,7 +64,7 @@ it.each(['pipe', 'socket'])(
   },
 );
 
-it('keeps log and audit lines whole on one pipe', async () => {
+it('server log lines and audit log lines stay intact when both go to one pipe', async () => {
   using fifo = new Fifo().fill();
   const { put } = await start(fifo.writeEnd, [...VERBOSE, '--ext-audit-log-path=/dev/stdout']);
   const puts = Promise.all(Array.from({ length: 20 }, () => put('k'.repeat(10_000))));
@@ -74,7 +74,7 @@ it('keeps log and audit lines whole on one pipe', async () => {
   expect(fifo.records().some(({ msg }) => msg === 'notifying init daemon')).toBe(true);
 });
 
-it.each(['socket', 'file'])('writes the audit log to a /dev/stdout that is a %s', async (kind) => {
+it.each(['socket', 'file'])('a member writes its audit log to /dev/stdout when stdout is a %s', async (kind) => {
   const path = temporary('output');
   const output = kind === 'file' ? openSync(path, 'w') : 'pipe';
   const { child } = await start(output, ['--ext-audit-log-path=/dev/stdout']);

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { startEtcd } from '../../src/index.ts';
 
-it('rejects hash requests beyond its concurrency limit', async () => {
+it('a member rejects hash requests beyond its concurrency limit', async () => {
   await using etcd = await startEtcd({ memory: true });
   const ask = () => etcd.client.rpc.hashKV();
   const asked = Array.from({ length: limits.hashesMax + 1 }, ask);
@@ -14,7 +14,7 @@ it('rejects hash requests beyond its concurrency limit', async () => {
   expect((await ask()).hash).toBe(1084519789);
 });
 
-it('reports the revision that it hashed, under concurrent writes', async () => {
+it('a hash response reports the revision that was hashed, even under concurrent writes', async () => {
   await using etcd = await startEtcd({ memory: true });
   const { client } = etcd;
   const ops = Array.from({ length: 100 }, (_, i) => i);

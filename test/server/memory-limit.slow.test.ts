@@ -62,7 +62,7 @@ async function compressedPuts(port: number, count: number, counts: Record<string
 
 const [OK, RESOURCE_EXHAUSTED] = ['0', '8'];
 
-it.runIf(CAN_MOUNT)('a member holds only its budget of compressed requests', async () => {
+it.runIf(CAN_MOUNT)('a member refuses compressed requests beyond its memory budget', async () => {
   // Without a quorum every admitted request waits, until the request timeout.
   const server = await Server.start({ label: 'limited', command: LIMITED });
   onTestFinished(() => server.close());

@@ -171,22 +171,22 @@ afterAll(async () => {
   await cluster.close();
 });
 
-it('every method is listed once, in READS or in OTHERS', () => {
+it("this file's tables classify every RPC method exactly once, as reading keys or not", () => {
   expect([...Object.keys(READS), ...OTHERS].sort()).toEqual(methodSchemas.map(nameOf).sort());
 });
 
-describe.each(reads)('$method, reading $way,', ({ method, request }) => {
+describe.each(reads)('a $method call that reads $way', ({ method, request }) => {
   const refusal = {
     error: expect.stringMatching(DENIED),
     text: expect.not.stringMatching('secret'),
   };
   beforeEach(resetKeys);
 
-  it('refuses a user who may read half of the range', async () => {
+  it('is denied to a user who may read only half of the range', async () => {
     expect(await call('half', method, request)).toEqual(refusal);
   });
 
-  it('serves a user until the permission is revoked', async () => {
+  it("succeeds until the user's permission is revoked", async () => {
     await grant('revoked', 'READ', WHOLE);
     expect(await call('revoked', method, request)).toMatchObject({ error: '' });
     await asRoot('Auth/RoleRevokePermission', { role: 'revoked', ...WHOLE });
@@ -194,7 +194,7 @@ describe.each(reads)('$method, reading $way,', ({ method, request }) => {
   });
 });
 
-describe('a user without the permission', () => {
+describe('a user without read permission', () => {
   beforeAll(resetKeys);
 
   it.each(OTHERS)('gets no key from %s', async (method) => {
@@ -223,12 +223,12 @@ describe('an isolated follower', () => {
     };
   });
 
-  it.each(reads.filter((row) => !row.mayBeStale))('fails $method, reading $way', (row) => {
+  it.each(reads.filter((row) => !row.mayBeStale))('fails a linearizable $method call that reads $way', (row) => {
     const error = expect.stringMatching(/request timed out|no leader/);
     expect(outcomes.get(row)).toEqual({ error, text: '' });
   });
 
-  it.each(reads.filter((row) => row.mayBeStale))('serves $method, reading $way', (row) => {
+  it.each(reads.filter((row) => row.mayBeStale))('serves a $method call that reads $way, because it allows stale data', (row) => {
     expect(outcomes.get(row)).toMatchObject({ error: '' });
   });
 

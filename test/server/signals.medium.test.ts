@@ -31,7 +31,7 @@ beforeEach(({ skip }) => skip(!IS_POSIX));
 it.each([
   ['SIGTERM', 'terminated'],
   ['SIGINT', 'interrupt'],
-] as const)('shuts down on %s and exits with that signal', async (signal, name) => {
+] as const)('the server shuts down on %s and exits with that signal', async (signal, name) => {
   const program = server.spawn();
   await program.saw(READY);
   expect(await program.stop(signal)).toEqual({ code: null, signal });
@@ -41,7 +41,7 @@ it.each([
   expect(program.log).toContain(`"msg":"received signal; shutting down","signal":"${name}"}`);
 });
 
-it('ignores a second signal during shutdown', async () => {
+it('the server ignores a second signal during shutdown', async () => {
   const program = server.spawn();
   await program.saw(READY);
   program.kill('SIGINT');
@@ -50,7 +50,7 @@ it('ignores a second signal during shutdown', async () => {
   expect(program.messages.at(-1)).toBe('closed etcd server');
 });
 
-it('exits at once on a signal before it is ready', async () => {
+it('the server exits at once on a signal before it is ready', async () => {
   const program = server.spawn([`--initial-cluster=m1=${server.peerUrl},m2=${await freeUrl()}`]);
   await program.saw('now serving peer/client/metrics');
   expect(await program.stop()).toEqual({ code: null, signal: 'SIGTERM' });
@@ -58,7 +58,7 @@ it('exits at once on a signal before it is ready', async () => {
   expect(program.messages).not.toContain('received signal; shutting down');
 });
 
-it('is killed by SIGHUP, and exits with code 2 on SIGQUIT, like a Go program', async () => {
+it('the server is killed by SIGHUP, and exits with code 2 on SIGQUIT, like a Go program', async () => {
   const first = server.spawn();
   await first.saw(READY);
   expect(await first.stop('SIGHUP')).toEqual({ code: null, signal: 'SIGHUP' });
@@ -88,7 +88,7 @@ it.each(['member', 'dev', 'gateway'])('%s survives SIGHUP under nohup', async (k
   expect((await program.stop('SIGTERM')).signal).toBe(kind === 'dev' ? null : 'SIGTERM');
 });
 
-it('opens no debugger when it is sent SIGUSR1', async () => {
+it('the server opens no debugger when it is sent SIGUSR1', async () => {
   const program = server.spawn();
   await program.saw(READY);
   program.kill('SIGUSR1');
@@ -100,7 +100,7 @@ it('opens no debugger when it is sent SIGUSR1', async () => {
   expect(program.log).not.toContain('Debugger');
 });
 
-it('logs the source position of each line when source maps are enabled', async () => {
+it('the server logs the source position of each line when source maps are enabled', async () => {
   const program = server.spawn([], [process.execPath, '--enable-source-maps', 'dist/etcd.js']);
   await program.saw(READY);
   await program.stop('SIGTERM');

@@ -20,7 +20,7 @@ async function logOf(nodeFlags: readonly string[], ...flags: readonly string[]):
   return program.log;
 }
 
-it('logs in a human-readable format on a terminal, unless a log flag is set', async () => {
+it('the server logs in a human-readable format on a terminal, unless a log flag is set', async () => {
   expect(await logOf([ON_A_TERMINAL])).toMatch(
     /^\d\d:\d\d:\d\d warn: failed to verify flags error=/m,
   );
@@ -29,6 +29,6 @@ it('logs in a human-readable format on a terminal, unless a log flag is set', as
   }
 });
 
-it("logs in etcd's format without a terminal", async () => {
+it("the server logs in etcd's format without a terminal", async () => {
   expect(await logOf([])).toMatch(/^{"level":"warn","ts":".*"failed to verify flags"/m);
 });

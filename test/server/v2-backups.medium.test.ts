@@ -48,7 +48,7 @@ function restore(source: string, node: Node, ...flags: string[]) {
   );
 }
 
-it('a snapshot, a scheduled backup and a backend each restore the v2 store', async () => {
+it('the v2 store can be restored from a snapshot, a scheduled backup or a backend directory', async () => {
   const { node, keys, file } = await saved();
   const server = await withBackups(node);
   await server.stop();

@@ -10,7 +10,7 @@ it.each([
   { method: 'PUT', condition: 'prevValue', field: 'value', action: 'compareAndSwap' },
   { method: 'DELETE', condition: 'prevIndex', field: 'modifiedIndex', action: 'compareAndDelete' },
   { method: 'DELETE', condition: 'prevValue', field: 'value', action: 'compareAndDelete' },
-])('$method with $condition succeeds only for a client that saw the last write', async (row) => {
+])("a v2 $method with $condition succeeds only if it matches the key's latest write", async (row) => {
   await using etcd = await startEtcd({ enableV2: true, time: 'manual' });
   const send = async (line: string) => JSON.parse((await v2(etcd.clientUrls[0] ?? '', line)).text);
   const writeIf = (seen: Record<string, unknown>) =>
@@ -24,7 +24,7 @@ it.each([
   expect(await writeIf(updated)).toHaveProperty('errorCode');
 });
 
-it('refuses a malformed condition or TTL instead of writing without it', async () => {
+it('the v2 API refuses a malformed condition or TTL instead of writing without it', async () => {
   await using etcd = await startEtcd({ enableV2: true, time: 'manual' });
   const send = (line: string) => v2(etcd.clientUrls[0] ?? '', line);
   for (const [query, errorCode, message] of [

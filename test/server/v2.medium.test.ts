@@ -23,14 +23,14 @@ const send = (etcd: Etcd, line: string, options?: V2Options) => v2(urlOf(etcd), 
 const json = async (etcd: Etcd, line: string, options?: V2Options) =>
   JSON.parse((await send(etcd, line, options)).text);
 
-it('responds with 404 and suggests --enable-v2 or etcd3: while the v2 API is off', async () => {
+it('while the v2 API is off, a v2 request gets a 404 that suggests --enable-v2 or "etcd3:"', async () => {
   await using etcd = await startEtcd();
   const { status, text } = await send(etcd, 'GET /machines');
   expect(status).toBe(404);
   expect(text).toMatch(/--enable-v2.*etcd3:/);
 });
 
-it('keeps v2 keys apart from v3 keys', async () => {
+it('v2 keys and v3 keys are stored separately', async () => {
   await using etcd = await startEtcd(V2);
   await send(etcd, 'PUT /keys/two?value=2');
   expect((await etcd.client.put('/three', '3')).revision).toBe(2);
@@ -38,14 +38,14 @@ it('keeps v2 keys apart from v3 keys', async () => {
   expect((await json(etcd, 'GET /keys')).node.nodes).toMatchObject([{ key: '/two' }]);
 });
 
-it('replaces invalid UTF-8 in a value', async () => {
+it('the v2 API replaces invalid UTF-8 in a value', async () => {
   await using etcd = await startEtcd(V2);
   await send(etcd, 'PUT /keys/a?value=%ffx');
   expect((await json(etcd, 'GET /keys/a')).node.value).toBe('\ufffdx');
   expect((await send(etcd, 'PUT /keys/a?prevValue=%fex')).status).toBe(200);
 });
 
-it('keeps v2 keys with --force-new-cluster, and restores without them on request', async () => {
+it('v2 keys survive --force-new-cluster, and snapshot restore --skip-v2 drops them', async () => {
   const root = await mkdtemp(join(tmpdir(), 'etcd-v2-'));
   onTestFinished(() => rm(root, { recursive: true }));
   const [file, original, restored] = [join(root, 'a.db'), join(root, 'a'), join(root, 'b')];
@@ -71,7 +71,7 @@ it('keeps v2 keys with --force-new-cluster, and restores without them on request
   expect((await send(etcd, 'PUT /keys/two')).status).toBe(201);
 });
 
-it('counts TTLs down and expires keys in order, whatever was refreshed or deleted', async () => {
+it('v2 TTLs count down and keys expire on time after random refreshes and deletes', async () => {
   await using etcd = await startEtcd(V2);
   const random = new Prng(1);
   const ttls = new Map<string, number>();
@@ -90,7 +90,7 @@ it('counts TTLs down and expires keys in order, whatever was refreshed or delete
   }
 });
 
-it('streams old and new events once each, without refreshes and hidden keys', async () => {
+it('a v2 streaming watch sends past and new events once each, and omits refreshes and hidden keys', async () => {
   await using etcd = await startEtcd(V2);
   const { index } = await send(etcd, 'PUT /keys/d/a');
   await send(etcd, 'PUT /keys/d/b');
@@ -114,7 +114,7 @@ it('streams old and new events once each, without refreshes and hidden keys', as
   expect(events).toEqual(['set /d/a', 'set /d/b', 'delete /d', 'set /d']);
 });
 
-it('forgets abandoned long polls, and ends the others when it stops', async () => {
+it('a member drops v2 long polls whose clients disconnect, and ends the remaining ones at shutdown', async () => {
   await using etcd = await startEtcd(V2);
   const open = () => openV2(urlOf(etcd), 'GET /keys/a?wait=true');
   const watchers = async () => (await json(etcd, 'GET /stats/store')).watchers;
@@ -127,7 +127,7 @@ it('forgets abandoned long polls, and ends the others when it stops', async () =
   expect((await kept).text).toBe('');
 });
 
-it('refuses requests past a limit and names the limit', async () => {
+it('the v2 API refuses a request that exceeds a limit with a 400 that names the limit', async () => {
   await using etcd = await startEtcd({ ...V2, maxRequestBytes: 1000 });
   // As in etcd, the first request line of a connection must be shorter than the longest key.
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -150,7 +150,7 @@ it('refuses requests past a limit and names the limit', async () => {
   expect((await send(etcd, `PUT /keys${'/a'.repeat(64)}`)).status).toBe(201);
 });
 
-it('stops growing at the size limit, but serves v3, reads, overwrites and deletes', async () => {
+it('a full v2 store refuses new keys, but allows reads, overwrites, deletes and v3 writes', async () => {
   await using etcd = await startEtcd(V2);
   const put = (i: number) =>
     send(etcd, `PUT /keys/big/${i}?noValueOnSuccess=true`, { body: `value=${'x'.repeat(MIB)}` });
@@ -167,7 +167,7 @@ it('stops growing at the size limit, but serves v3, reads, overwrites and delete
   expect((await put(33)).status).toBe(201);
 }, 120_000);
 
-it('applies v3 auth to members, whatever v2 auth says', async () => {
+it('the v2 members API enforces v3 authentication, whether or not v2 authentication is enabled', async () => {
   await using etcd = await startEtcd(V2);
   for (const [path, body] of [
     ['user/add', { name: 'root', password: 'r' }],
@@ -197,7 +197,7 @@ it('applies v3 auth to members, whatever v2 auth says', async () => {
   await expectRefused('root:v2');
 });
 
-it('times out without a quorum, and completes a long poll after a snapshot install', async () => {
+it('an isolated follower times out v2 requests, and completes a long poll once it catches up by snapshot', async () => {
   await using cluster = await startCluster(3, { ...V2, snapshotCatchupEntries: 1 });
   await cluster.advance('5s');
   const leader = await cluster.leader();
@@ -230,7 +230,7 @@ it.each([
   ['PUT /keys/late?value=v&ttl=60', undefined, 'GET /keys/late'],
   ['PUT /auth/roles/late', { role: 'late' }, 'GET /auth/roles/late'],
   ['POST /members', { peerURLs: ['http://127.0.0.1:1'] }, 'GET /members'],
-])('%s waits for a leader only as long as its client does', async (line, body, read) => {
+])('the v2 request %s is dropped if its client disconnects while it waits for a leader', async (line, body, read) => {
   async function hasEffect(isAbandoned: boolean): Promise<boolean> {
     await using cluster = await startCluster(3, { ...V2, strictReconfigCheck: false });
     const leader = await cluster.leader();
@@ -258,7 +258,7 @@ it.each([
   expect([await hasEffect(false), await hasEffect(true)]).toEqual([true, false]);
 });
 
-it('applies the write of a client that closes its side of the connection after it', async () => {
+it('a v2 write succeeds if the client half-closes the connection right after sending it', async () => {
   await using etcd = await startEtcd(V2);
   const { hostname, port } = new URL(urlOf(etcd));
   const socket = connect(Number(port), hostname);

@@ -52,7 +52,7 @@ async function gatewayWatch(url: string, key: string) {
   };
 }
 
-it('a member over its budget merges revisions for every kind of client', async () => {
+it('a busy member merges several revisions into one watch response, and every kind of client gets all events', async () => {
   let nowMs = 0;
   const anyPort = ['http://127.0.0.1:0'];
   const member = await startMember({

@@ -36,7 +36,7 @@ function expectIntact(path: string): void {
   expect(hash.digest()).toEqual(bytes.subarray(-32));
 }
 
-it('SIGKILL during a backup leaves the earlier one intact', async () => {
+it('SIGKILL during a backup leaves the previous backup intact', async () => {
   const filling = await startMember(data);
   for (let i = 0; i < 10; i++) await filling.client.put(`key${i}`, randomBytes(MIB));
   await filling.stop();
@@ -71,7 +71,7 @@ it('SIGKILL during a backup leaves the earlier one intact', async () => {
   await again.stop();
 });
 
-it('a backup runs at low priority, and its process and the member fail independently', async () => {
+it('the backup process runs at low priority, can be killed without harming the member, and exits with it', async () => {
   const filling = await startMember(data);
   for (let i = 0; i < 10; i++) await filling.client.put(`key${i}`, randomBytes(MIB));
   await filling.stop();
@@ -106,7 +106,7 @@ it('a backup runs at low priority, and its process and the member fail independe
   await expect.poll(() => ps('--pid', orphan)).toEqual([]);
 });
 
-it('damage that only the backup reads never gets into a backup', async () => {
+it('a damaged value that a backup finds is repaired before the backup is saved', async () => {
   const value = largeValue();
   const filling = await startMember(data);
   await filling.client.put('key', value);
@@ -137,7 +137,7 @@ async function startOnSmallDisk(size: string, dataDir: string) {
   return { program, client, mounted: `/proc/${program.pid}/root${backups}` };
 }
 
-it.runIf(canMount)('a full directory fails the backup, and not the member', async () => {
+it.runIf(canMount)('a backup fails if its directory is full, and the member keeps running', async () => {
   const { program, client, mounted } = await startOnSmallDisk('512k', data);
   await program.saw('saved backup');
   await client.put('large', randomBytes(MIB));
@@ -149,7 +149,7 @@ it.runIf(canMount)('a full directory fails the backup, and not the member', asyn
   await expect.poll(() => namesIn(mounted, '.part')).toEqual([]);
 });
 
-it.runIf(canMount)("backups do not use up the member's own file system", async () => {
+it.runIf(canMount)("backups do not fill the file system that holds the member's data", async () => {
   const { program, client, mounted } = await startOnSmallDisk('250m', join(backups, 'data'));
   await program.saw('are reserved for the member');
   await client.put('key', 'still written');

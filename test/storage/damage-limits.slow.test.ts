@@ -58,7 +58,7 @@ describe('a single member that has nothing to repair from', () => {
     return node;
   }
 
-  it('compacts a damaged value away, and is healthy afterwards', async () => {
+  it('becomes healthy once compaction removes the damaged value', async () => {
     const node = await restored();
     damage(node, OLD);
     await node.start();
@@ -78,7 +78,7 @@ describe('a single member that has nothing to repair from', () => {
   it.each([
     ['an overwritten', 0],
     ['a current', 1],
-  ])('corrects one bit of %s value in a table, but not two', async (_, which) => {
+  ])('corrects one flipped bit in %s value in a LevelDB table, and refuses to start with two', async (_, which) => {
     const [node] = (await newNodes(1)) as [Node];
     const values = [text('old', 80), text('live', 80)];
     await restore([node], async (client) => {
@@ -96,7 +96,7 @@ describe('a single member that has nothing to repair from', () => {
     await expect(node.start()).rejects.toThrow('etcdutl salvage');
   });
 
-  it('remembers new damage that it finds while other damage is known', async () => {
+  it('keeps track of a second damaged value that it finds while the first is unrepaired', async () => {
     const node = await restored();
     damage(node, OLD);
     await node.start();
@@ -114,7 +114,7 @@ describe('a single member that has nothing to repair from', () => {
     await expect.poll(() => node.get('/health')).toContain('"true"');
   });
 
-  it('notices new damage that it finds just as other damage clears', async () => {
+  it('reports new damage that it finds just as compaction removes the earlier damage', async () => {
     const node = await restored();
     damage(node, OLD);
     await node.start(SCRUB);
@@ -132,7 +132,7 @@ describe('a single member that has nothing to repair from', () => {
     expect(await node.get('/health')).toContain('STORAGE DAMAGED');
   });
 
-  it('starts with a damaged live value, fails only its reads, and shows the damage', async () => {
+  it('starts with a damaged current value, reports the damage, and fails only reads of that value', async () => {
     const node = await restored();
     damage(node, LIVE);
     await node.start();
@@ -161,7 +161,7 @@ it.each([
   ['put', { key: 'Yg==', prev_kv: true }, ''],
   ['deleterange', { key: 'Yg==', prev_kv: true }, null],
   ['txn', { success: [{ request_range: { key: 'Yg==' } }, { request_put: { key: 'Yg==' } }] }, ''],
-])('a %s whose response needs a damaged value is applied, and fails', async (call, body, after) => {
+])('a %s whose response needs a damaged value takes effect, but returns a storage error', async (call, body, after) => {
   const [node] = (await newNodes(1)) as [Node];
   await restore([node], (client) => client.put('b', text('b', 4000)));
   damage(node, text('b', 4000));
@@ -178,7 +178,7 @@ describe('three members', { timeout: 120_000 }, () => {
     return nodes;
   }
 
-  it('replace different damaged values without a stop', async () => {
+  it('repair their different damaged values without stopping', async () => {
     const nodes = await restored();
     for (const [at, node] of nodes.entries()) damage(node, PAIRS[10 * at]?.[1] ?? '');
     await Promise.all(nodes.map((node) => node.start(SCRUB)));

@@ -76,9 +76,9 @@ async function outcomeOf(dataDir: string, expected: unknown[], label: string) {
   return results.some(({ status }) => status === 'rejected') ? 'refused a read' : 'right';
 }
 
-describe.each(['a complete WAL', 'a WAL that begins at a snapshot'])('with %s', (member) => {
-  describe.each(Object.entries(KINDS))('%s', (_, kind) => {
-    it.each(Object.entries(DAMAGES))('%s', { timeout: 60_000 * SEEDS }, async (_, damage) => {
+describe.each(['a complete WAL', 'a WAL that begins at a snapshot'])('a member with %s serves no wrong data', (member) => {
+  describe.each(Object.entries(KINDS))('after damage to a file (%s)', (_, kind) => {
+    it.each(Object.entries(DAMAGES))('of the kind: %s', { timeout: 60_000 * SEEDS }, async (_, damage) => {
       const { files, expected } = members.get(member) as Awaited<ReturnType<typeof live>>;
       const candidates = [...files].filter(([name, { length }]) => kind.test(name) && length > 0);
       const drawn = new Set<string>();

@@ -60,7 +60,7 @@ async function expectNoBulkRead(engine: LevelEngine) {
 
 describe('at startup', () => {
   it.each([1, 2])(
-    'damage to batch %i of the log is found, and those before it are kept',
+    "damage to batch %i of LevelDB's log is detected, and the earlier batches can be recovered",
     async (i) => {
       const rows = rowsOf('k', 3, 500);
       await write(...rows.map((row) => [row]));
@@ -70,14 +70,14 @@ describe('at startup', () => {
     },
   );
 
-  it('a MANIFEST that is one byte short is found', async () => {
+  it('a MANIFEST that is truncated by one byte is detected as damage', async () => {
     await write([put('k', 500)]);
     const file = join(path, (await readFile(join(path, 'CURRENT'), 'utf8')).trim());
     await writeFile(file, (await readFile(file)).subarray(0, -1));
     await expectRefusal(file);
   });
 
-  it.each(['FORMAT', '1/CURRENT', '1/large/1'])('no data is deleted without %s', async (name) => {
+  it.each(['FORMAT', '1/CURRENT', '1/large/1'])('the engine refuses to open, and deletes no data, if the file %s is missing', async (name) => {
     const engine = await open();
     await (await engine.beginReplacement()).commit(() => {});
     await engine.write([put('k', 5000)]);
@@ -91,7 +91,7 @@ describe('at startup', () => {
     expect(await (await open()).scan(ALL)).toEqual([put('k', 5000)]);
   });
 
-  it('a newer format is refused by its number', async () => {
+  it('the engine refuses a newer storage format with an error that names the format number', async () => {
     await write([put('k', 5)]);
     await writeFile(join(path, 'FORMAT'), formatText(0, 4));
     await expectRefusal(path, 'format');
@@ -100,7 +100,7 @@ describe('at startup', () => {
 });
 
 it.each([500, 5000])(
-  'a value of %i bytes that changes under an open engine is not read',
+  'reading a %i-byte value fails its checksum if it was corrupted on disk while the engine was open',
   async (size) => {
     const row = put('k', size);
     await write([...rowsOf('j', 30, 500), row, ...rowsOf('kz', 30, 500)]);
@@ -112,7 +112,7 @@ it.each([500, 5000])(
   },
 );
 
-describe('in tables with valid checksums', () => {
+describe('in LevelDB tables with valid checksums', () => {
   const rows = [...rowsOf('k', 1500, 20), put('o', 20)];
   const key = 'k10700' as RowKey;
 
@@ -133,7 +133,7 @@ describe('in tables with valid checksums', () => {
     return record;
   }
 
-  it('a lost record is detected, also by a partial scan', async () => {
+  it('a missing record is detected, even by a partial scan', async () => {
     await write(rows);
     await tamper(key, undefined);
     const engine = await open();
@@ -146,7 +146,7 @@ describe('in tables with valid checksums', () => {
     expect(await engine.scan({ ...ALL, limit: 3 })).toEqual(rows.slice(0, 3));
   });
 
-  it('a resurrected record is found', async () => {
+  it('a deleted record that reappears is detected as damage', async () => {
     await write(rows);
     const record = await recordOf(key);
     await write([del({ key })]);
@@ -154,14 +154,14 @@ describe('in tables with valid checksums', () => {
     await expectNoBulkRead(await open());
   });
 
-  it("another key's record is found", async () => {
+  it('a record stored under the wrong key is detected as damage', async () => {
     await write(rows);
     await tamper(key, await recordOf('k10701'));
     const engine = await open();
     expect(() => engine.get(key)).toThrow('does not match its checksum');
   });
 
-  it('an outdated record is found', async () => {
+  it('a record that reverted to an older version is detected as damage', async () => {
     await write(rows);
     const record = await recordOf('o');
     await write([put('o', 20, 1)]);
@@ -170,9 +170,9 @@ describe('in tables with valid checksums', () => {
   });
 });
 
-describe('value files', () => {
+describe('in the files that store large values', () => {
   it.each([-15, -12, -8, -3, 30])(
-    'damage at offset %i of a dead value is harmless',
+    'damage at offset %i of a deleted value affects no read and is not reported',
     async (offset) => {
       const rows = rowsOf('k', 10, 30_000);
       await write(rows, rows.slice(0, 9).map(del));
@@ -209,7 +209,7 @@ describe('value files', () => {
     expect(onDamage).not.toHaveBeenCalled();
   });
 
-  it('a stalled view keeps no file that was created after it', async () => {
+  it('a long-lived read view does not prevent the deletion of files created after it', async () => {
     const engine = await open();
     await engine.write([put('m', 5000)]);
     const view = engine.snapshot();

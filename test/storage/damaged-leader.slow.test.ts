@@ -63,7 +63,7 @@ it.each([
   ['a large value', 'large', /replaced damaged values/],
   ['a small one, in a range that it has compacted', 'small', /1 rows from peers.*can be deleted/],
   ['a value that is only in its own WAL', 'late', /hash of the whole backend.*can be deleted/],
-] as const)('a leader repairs %s', { timeout: 90_000 }, async (_, key, line) => {
+] as const)('a leader repairs damage once a follower returns (damaged: %s)', { timeout: 90_000 }, async (_, key, line) => {
   const { leader, follower, third } = await withoutQuorum();
   await silence(third);
   damage(leader, VALUES[key]);
@@ -92,7 +92,7 @@ async function withoutCopy(key: 'large' | 'small', advice: string) {
   return { ...cluster, program };
 }
 
-it('starting the stopped member, as the log advises, repairs the leader', async () => {
+it('a damaged leader is repaired once a stopped member that has an intact copy starts', async () => {
   const { leader, third, program } = await withoutCopy('large', 'start the members that are down');
   await third.start(OPTIONS);
   await expect.poll(() => leader.get('/health')).toContain('"true"');
@@ -101,7 +101,7 @@ it('starting the stopped member, as the log advises, repairs the leader', async 
 });
 
 it.each(['large', 'small'] as const)(
-  'a salvage, as the log advises, recovers all but the damaged %s value',
+  'etcdutl salvage recovers everything except a damaged %s value of which no member has a copy',
   async (key) => {
     const { nodes, leader, follower, program } = await withoutCopy(key, 'etcdutl salvage on each');
     await Promise.all([leader.etcd.close(), program.stop()]);

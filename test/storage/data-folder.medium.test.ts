@@ -23,7 +23,7 @@ async function modeOf(path: string): Promise<string> {
   return ((await stat(path)).mode & 0o777).toString(8);
 }
 
-it('creates the data directory for its owner only, without a warning', async ({ skip }) => {
+it('the server creates a data directory that only its owner can access, and logs no warning', async ({ skip }) => {
   skip(!IS_POSIX);
   const program = server.spawn();
   await program.saw(READY);
@@ -33,7 +33,7 @@ it('creates the data directory for its owner only, without a warning', async ({ 
   expect(program.messages).not.toContain('check file permission');
 });
 
-it('keeps existing permissions, and warns unless they are 0700', async ({ skip }) => {
+it("the server keeps an existing data directory's permissions, and warns unless they are 0700", async ({ skip }) => {
   skip(!IS_POSIX);
   await mkdir(data);
   await chmod(data, 0o1755);
@@ -46,7 +46,7 @@ it('keeps existing permissions, and warns unless they are 0700', async ({ skip }
   expect(await modeOf(data)).toBe('755');
 });
 
-it('fails to start if the data directory is not writable', async () => {
+it('the server fails to start if the data directory is not writable', async () => {
   await mkdir(data, { mode: 0o700 });
   await writeFile(join(data, 'member'), '');
   const program = server.spawn();
@@ -66,7 +66,7 @@ it('a second process on the same data directory exits at once', async () => {
   expect(await first.stop()).toEqual({ code: null, signal: 'SIGTERM' });
 });
 
-it('refuses every start on a data directory that holds only an unfinished restore', async () => {
+it('the server refuses every start on a data directory that holds only an unfinished restore', async () => {
   await mkdir(join(data, 'member.restoring'), { recursive: true });
   for (const _ of [1, 2]) {
     const program = server.spawn();

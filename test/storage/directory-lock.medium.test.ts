@@ -38,7 +38,7 @@ async function inWorker(): Promise<{ worker: Worker; result: string }> {
   return { worker, result: (await once(worker, 'message'))[0] };
 }
 
-it('refuses a second member, and stays locked after each refusal', async () => {
+it('a data directory in use stays locked against members in the same thread, a worker or another process', async () => {
   const first = await startEtcd({ dataDir });
   try {
     const alias = join(root, 'alias');
@@ -53,7 +53,7 @@ it('refuses a second member, and stays locked after each refusal', async () => {
   expect(await inProcess(attempt(false))).toBe('started');
 });
 
-it("releases the lock when the member's thread is terminated", async () => {
+it("the data directory lock is released when the member's thread is terminated", async () => {
   const { worker, result } = await inWorker();
   expect(result).toBe('started');
   await expect(startEtcd({ dataDir })).rejects.toMatchObject({ kind: 'locked' });
@@ -61,7 +61,7 @@ it("releases the lock when the member's thread is terminated", async () => {
   await (await startEtcd({ dataDir })).close();
 });
 
-it('admits exactly one of two concurrent starts, even if its own files are damaged', async () => {
+it("exactly one of two concurrent starts gets the data directory, even if the lock's files are damaged", async () => {
   await (await startEtcd({ dataDir })).close();
   await writeFile(join(dataDir, 'member', 'lock', 'CURRENT'), 'garbage');
   const results = await Promise.allSettled([startEtcd({ dataDir }), startEtcd({ dataDir })]);
@@ -69,7 +69,7 @@ it('admits exactly one of two concurrent starts, even if its own files are damag
   expect(results.map(({ status }) => status).sort()).toEqual(['fulfilled', 'rejected']);
 });
 
-it('keeps a relative dataDir in place when the process changes directory', async () => {
+it('a member keeps using the same relative dataDir after the process changes its working directory', async () => {
   await inProcess(`${BUILT}.startEtcd({ dataDir: 'data' }).then(async (etcd) => {
     require('node:fs').mkdirSync('other');
     process.chdir('other');

@@ -124,7 +124,7 @@ class SmallDisk {
   }
 }
 
-describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
+describe.runIf(canMount())('when the disk fills up', { timeout: 120_000 }, () => {
   let disk: SmallDisk;
 
   beforeEach(async () => {
@@ -138,7 +138,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     for (let i = 0; i < count; i++) expect(await disk.put(i)).toBe(true);
   }
 
-  it('during puts makes the member log the cause and exit, and loses no write', async () => {
+  it('during puts, the member logs the cause, exits, and loses no write', async () => {
     for (let i = 0; await disk.put(i); i++) expect(i).toBeLessThan(10_000);
     expect((await disk.member.ended()).code).toBe(1);
     expect(disk.member.log).toMatch(/"fatal".*"member failed".*no space left on device/i);
@@ -148,7 +148,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     expect(await disk.put(0)).toBe(true);
   });
 
-  it('during a compaction also stops the member, which compacts after a restart', async () => {
+  it('during a compaction, the member stops, and compacts after a restart', async () => {
     await putMany(4 * KEYS);
     disk.fill(0);
     const compaction = { revision: String(4 * KEYS), physical: true };
@@ -165,7 +165,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     expect(early).toContain('required revision has been compacted');
   });
 
-  it('leaves gaps between large values if there is no space to move them', async () => {
+  it('a compaction succeeds and loses nothing, even without space to move large values', async () => {
     await putMany(4 * KEYS);
     // After a restart, new values go to another file.
     await disk.member.stop();
@@ -179,7 +179,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     expect(await disk.lost()).toEqual([]);
   });
 
-  it('fails a defragmentation that lacks space, and the member keeps serving', async () => {
+  it('a defragmentation fails for lack of space, and the member keeps serving', async () => {
     await putMany(4 * KEYS);
     const revision = String(3 * KEYS);
     await post(disk.member, 'kv/compaction', { revision, physical: true });

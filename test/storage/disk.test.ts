@@ -27,7 +27,7 @@ diskSuite('disk that is not synced', async () => {
   return { disk: unsyncedDisk, dir };
 });
 
-test.runIf(process.platform === 'linux')('only the synced disk flushes to the device', async () => {
+test.runIf(process.platform === 'linux')('sync() reaches the device on systemDisk, and does nothing on unsyncedDisk', async () => {
   // A device that refuses to be synced.
   const synced = await systemDisk.open('/dev/null', 'write');
   expect(() => synced.syncNow()).toThrow('EINVAL');
@@ -45,7 +45,7 @@ diskSuite('disk in memory', async () => {
   return { disk, dir: '/data' };
 });
 
-test('files of the system disk are accessible only to their owner', async () => {
+test('files that systemDisk creates are accessible only to their owner', async () => {
   const dir = join(root, 'modes');
   await systemDisk.makeDir(dir);
   const file = await systemDisk.open(join(dir, 'a'), 'create');
@@ -54,7 +54,7 @@ test('files of the system disk are accessible only to their owner', async () => 
   if (IS_POSIX) expect((await stat(join(dir, 'a'))).mode & 0o777).toBe(0o600);
 });
 
-describe('a crash of the disk in memory', () => {
+describe('the in-memory disk', () => {
   async function started() {
     const disk = new MemoryDisk();
     await disk.makeDir('/d');
@@ -74,7 +74,7 @@ describe('a crash of the disk in memory', () => {
     );
   }
 
-  test('keeps synced blocks, and lets a callback decide on each unsynced block', async () => {
+  test('keeps synced blocks in a crash, and lets a callback decide which unsynced blocks survive', async () => {
     const { disk, file } = await started();
     file.write(BLOCK_BYTES - 1, Buffer.alloc(BLOCK_BYTES + 2, 2));
     file.write(3 * BLOCK_BYTES, Buffer.alloc(2 * BLOCK_BYTES, 3));
@@ -87,21 +87,21 @@ describe('a crash of the disk in memory', () => {
     expect(await blocksOf(disk)).toEqual([1, 2, 1]);
   });
 
-  test('fills a lost block with zeros if a later block survived', async () => {
+  test('fills a block lost in a crash with zeros if a later block survived', async () => {
     const { disk, file } = await started();
     file.write(3 * BLOCK_BYTES, Buffer.alloc(2 * BLOCK_BYTES, 3));
     disk.crash((what) => what.kind === 'block' && what.block === 4);
     expect(await blocksOf(disk)).toEqual([1, 1, 1, 0, 3]);
   });
 
-  test('undoes truncation that was not synced', async () => {
+  test('undoes an unsynced truncation in a crash', async () => {
     const { disk, file } = await started();
     await file.truncate(10);
     disk.crash(() => false);
     expect(await blocksOf(disk)).toEqual([1, 1, 1]);
   });
 
-  test('undoes names that were not synced, and kills open handles', async () => {
+  test('undoes unsynced renames and file creations in a crash, and invalidates open handles', async () => {
     const { disk, file } = await started();
     await disk.rename('/d/a', '/d/b');
     await (await disk.open('/d/c', 'create')).close();
@@ -114,7 +114,7 @@ describe('a crash of the disk in memory', () => {
     expect(await disk.list('/d')).toEqual(['b']);
   });
 
-  test('loses the blocks of a failed sync, unless they were written again', async () => {
+  test('loses the blocks of a failed sync in a crash, unless they were written again', async () => {
     const { disk, file } = await started();
     file.write(0, Buffer.alloc(2 * BLOCK_BYTES, 2));
     file.failSync();
@@ -125,7 +125,7 @@ describe('a crash of the disk in memory', () => {
     expect(await blocksOf(disk)).toEqual([3, 1, 1]);
   });
 
-  test('a fault fails the operation before it takes effect', async () => {
+  test('leaves a file unchanged when an injected fault fails a write', async () => {
     const { disk, file } = await started();
     disk.setFault((operation, path) => {
       if (operation === 'write' && path === '/d/a') throw new Error('EIO');

@@ -21,7 +21,7 @@ async function withDiverged(size: number) {
   return { victim, diverged, sound };
 }
 
-it('takes neither the row nor the snapshot of a diverged peer, and waits for another', async () => {
+it('a repair rejects the data of a diverged peer, and waits for a peer with correct data', async () => {
   const { victim, diverged, sound } = await withDiverged(3);
   damage(victim, RIGHT);
   const starts = [victim, diverged].map((node) => node.start(OPTIONS));
@@ -44,7 +44,7 @@ it.each([
   expect(victim.lines.join()).toContain('it is unverified');
 });
 
-it('repairs a directory of 0.4.0 from a member of 0.4.0, and calls it unverified', {
+it('a 0.4.0 data directory is repaired from a 0.4.0 peer, and the repair is logged as unverified', {
   tags: 'ci-long',
 }, async () => {
   const release = await builtRelease('6dedf14');

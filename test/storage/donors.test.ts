@@ -78,14 +78,14 @@ it.each([
   });
 });
 
-it('reports only a match of keys for a range without a content checksum', async () => {
+it("a repair reports only that a peer's keys match if the lost range has no content checksum", async () => {
   const rows = rowsOf('k', 3, 100);
   const stretch = await stretchOf(rows, rows);
   const old = { ...stretch, digest: { ...stretch.digest, content: null } };
   expect(await gatheringFrom(rows).missingRows(old, null)).toEqual({ rows, match: 'same keys' });
 });
 
-it('does not wait for a silent donor before it asks the next', async () => {
+it('a repair fetches lost data from the next peer if the first does not respond', async () => {
   const row = put('k1', 3000);
   expect(await gatheringFrom('silent', [row]).values(await lostValue(row))).toEqual([row]);
   const picked = await gatheringFrom('silent', [row]).missingRows(
@@ -95,7 +95,7 @@ it('does not wait for a silent donor before it asks the next', async () => {
   expect(picked?.rows).toEqual([row]);
 });
 
-it('picks the lost rows from those of a donor that has not compacted yet', async () => {
+it('a repair selects exactly the lost records from a peer that has not compacted yet', async () => {
   const all = rowsOf('k', 600, 50);
   const kept = all.filter((_, at) => at % 3 === 0);
   const index = { isIndexed: ({ key }: Row) => kept.some((row) => row.key === key) };
@@ -108,7 +108,7 @@ it('picks the lost rows from those of a donor that has not compacted yet', async
   expect(await pick(many, null)).toBeUndefined();
 });
 
-it('keeps content sums right through loads, writes, deletes, moves and restarts', async () => {
+it("the backend's content checksums stay correct through loads, writes, deletes, compactions and restarts", async () => {
   const random = seededRandom(Number(process.env['SEED'] ?? 1));
   const path = await scratch(onTestFinished);
   const model = new Map<RowKey, Uint8Array>();

@@ -52,8 +52,8 @@ it('level engine: closing fails active readers with a server-stopped error', asy
   await expect(engine.scan(all)).rejects.toBe(errors.stopped);
 });
 
-describe('level engine: a directory that it cannot open', () => {
-  it('is locked while another engine has it', async () => {
+describe('opening the LevelDB engine', () => {
+  it('fails as "locked" while another engine has the directory open', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     const error = await failure(LevelEngine.open(path));
@@ -64,7 +64,7 @@ describe('level engine: a directory that it cannot open', () => {
     await (await LevelEngine.open(path)).close();
   });
 
-  it('is unreadable when a file stands in its place', async () => {
+  it('fails as "unreadable" if the path is a file', async () => {
     const path = newFolder();
     await writeFile(path, 'not a folder');
     const error = await failure(LevelEngine.open(path));
@@ -72,7 +72,7 @@ describe('level engine: a directory that it cannot open', () => {
     expect(error.message).toContain(path);
   });
 
-  it('is corrupt when its manifest is damaged', async () => {
+  it('fails as "corrupt" if the manifest is damaged', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     await engine.write([{ key: 'a' as RowKey, value: Buffer.from('x') }]);
@@ -86,7 +86,7 @@ describe('level engine: a directory that it cannot open', () => {
   });
 });
 
-it('reads little more than a scan asked for, however large the rows are', async () => {
+it('a scan reads little more data than it asked for, however large the records are', async () => {
   const engine = await LevelEngine.open(newFolder());
   const value = Buffer.alloc(100_000);
   const rows = Array.from({ length: 60 }, (_, i) => ({ key: `k${10 + i}` as RowKey, value }));
@@ -135,7 +135,7 @@ describe('level engine: files of large values', () => {
     await engine.close();
   });
 
-  it('reclaim the space between live values', async () => {
+  it('are compacted to reclaim the space between live values', async () => {
     const path = newFolder();
     let engine = await LevelEngine.open(path);
     await engine.write([...many('a', 1), row('b', 2, 1500)]);
@@ -234,8 +234,8 @@ describe('level engine: files of large values', () => {
   });
 });
 
-describe('level engine: directories of replaced and unfinished generations', () => {
-  it('reject rows that are out of order', async () => {
+describe('when the LevelDB engine replaces its database', () => {
+  it('it rejects new records that are not in key order', async () => {
     const engine = await LevelEngine.open(newFolder());
     const value = new Uint8Array(0);
     async function* rows() {
@@ -249,7 +249,7 @@ describe('level engine: directories of replaced and unfinished generations', () 
   const all = { from: 'a' as RowKey, to: 'z' as RowKey, limit: 99 };
   const keysOf = async (engine: LevelEngine) => (await engine.scan(all)).map(({ key }) => key);
 
-  it('are removed after their last reader closes', async () => {
+  it('the old directory is removed after its last reader closes', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     await engine.write([row('first')]);
@@ -270,7 +270,7 @@ describe('level engine: directories of replaced and unfinished generations', () 
     expect(await readdir(path)).toEqual(['3', 'CURRENT', 'FORMAT']);
   });
 
-  it('are removed at startup, wherever the previous process stopped', async () => {
+  it('leftover directories are removed at the next start, wherever the process stopped', async () => {
     const path = newFolder();
     let engine = await LevelEngine.open(path);
     await engine.write([row('first')]);
@@ -295,7 +295,7 @@ describe('level engine: directories of replaced and unfinished generations', () 
     await engine.close();
   });
 
-  it('are not treated as new when their database is missing', async () => {
+  it("a later open fails if the new database's CURRENT file is missing", async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     const replacement = await engine.beginReplacement();
@@ -308,7 +308,7 @@ describe('level engine: directories of replaced and unfinished generations', () 
     );
   });
 
-  it('are untouched by an open that finds the database locked', async () => {
+  it('an open that finds the database locked removes no directory', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     const replacement = await engine.beginReplacement();

@@ -51,13 +51,13 @@ it('memory engine: a crash after a batch is committed keeps the whole batch', ()
   expect(next.get('b' as RowKey)).toEqual(value);
 });
 
-it('memory engine: propagates an injected failure', async () => {
+it('memory engine: an injected failure reaches the caller', async () => {
   const engine = new MemoryEngine({ commit: () => Promise.reject(new Error('EIO')) });
   await expect(engine.write([{ key, value }])).rejects.toThrow('EIO');
   expect(engine.get(key)).toBeNull();
 });
 
-it('memory engine: a crash during a replacement leaves either the old or the new rows', async () => {
+it('memory engine: a crash while all records are replaced leaves either the old or the new ones', async () => {
   for (const lands of [false, true]) {
     let isLast = false;
     const engine = new MemoryEngine({
@@ -81,7 +81,7 @@ it('memory engine: a crash during a replacement leaves either the old or the new
   }
 });
 
-it('memory engine: a replacement whose commit fails keeps the old rows', async () => {
+it('memory engine: the old records remain if the commit that replaces them fails', async () => {
   let fails = false;
   const engine = new MemoryEngine({
     commit: async (land) => {

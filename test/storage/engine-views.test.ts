@@ -8,7 +8,7 @@ import type { RowKey } from '../../src/base/types.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 
-it('an open view leaves no deleted rows in the tables that LevelDB writes', async () => {
+it('an open read view does not keep deleted records in the tables that LevelDB writes', async () => {
   const path = await mkdtemp(join(tmpdir(), 'engine-views-'));
   onTestFinished(() => rm(path, { recursive: true }));
   const random = seededRandom(1);

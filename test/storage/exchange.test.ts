@@ -41,7 +41,7 @@ it.each(['db.next', 'db.damaged', 'db'])(
   },
 );
 
-it('repairs again if an interrupted repair left an empty backend directory', async () => {
+it('a member repairs its backend again if an interrupted repair left the directory empty', async () => {
   const node = await stoppedNode();
   await Promise.all([remove(node.db), remove(`${node.db}.digest`)]);
   await startUntilRenameTo(node, 'db.damaged');

@@ -25,7 +25,7 @@ function canMake(): boolean {
   }
 }
 
-describe.runIf(canMake())('a device that fails', () => {
+describe.runIf(canMake())('a write error of the device', () => {
   const path = mkdtempSync(join(tmpdir(), 'etcd-failing-device-'));
   let holder: ChildProcess;
 

@@ -41,7 +41,7 @@ it.each([
   expect(await put).toMatchObject({ message: expect.stringContaining('request timed out') });
 });
 
-it('a stop of the process for longer than a TTL expires only the lease that nobody renews', async () => {
+it('suspending a member for longer than a TTL expires an abandoned lease, but not one being renewed', async () => {
   const { program, call } = await started();
   const [renewed, abandoned] = [{ ID: '1' }, { ID: '2' }];
   for (const lease of [renewed, abandoned]) await call('lease/grant', { ...lease, TTL: 3 });
@@ -60,7 +60,7 @@ it('a stop of the process for longer than a TTL expires only the lease that nobo
   expect(ttls.add(await renew())).toEqual(new Set(['3']));
 });
 
-it('with --ext-behave-as 3.7, that stop also expires the lease that is being renewed', async () => {
+it('with --ext-behave-as 3.7, suspending a member for longer than a TTL expires even a lease being renewed', async () => {
   const { program, call } = await started('--ext-behave-as=3.7');
   await call('lease/grant', { ID: '1', TTL: 3 });
   program.kill('SIGSTOP');

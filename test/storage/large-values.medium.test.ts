@@ -18,7 +18,7 @@ const row = (key: string, byte: number | null, bytes = 200_000) => ({
   value: byte === null ? null : Buffer.alloc(bytes, byte),
 });
 
-it('an unreadable large value fails only the scan of a slow reader', async () => {
+it('a missing value file fails a slowly consumed scan without an unhandled rejection', async () => {
   const path = join(root, 'unreadable');
   let engine = await LevelEngine.open(path);
   const small = Array.from({ length: 200 }, (_, i) => row(`b${1000 + i}`, 1, 10));
@@ -37,7 +37,7 @@ it('an unreadable large value fails only the scan of a slow reader', async () =>
   await engine.close();
 });
 
-it('a view closed after its engine deletes no file of a reopened engine', async () => {
+it('closing a read view after its engine has closed deletes no file of the reopened engine', async () => {
   const path = join(root, 'late');
   let engine = await LevelEngine.open(path);
   await engine.write([row('a', 1)]);

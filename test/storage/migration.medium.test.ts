@@ -23,7 +23,7 @@ async function migrate(path: string) {
 }
 
 it.each(['no prefix', 'inline', 'file per value', 'text pointers', 'pointers'] as const)(
-  'migrates the layout with %s',
+  'migration converts a backend in the legacy layout "%s" without losing records',
   async (layout) => {
     const path = await scratch(onTestFinished);
     await writeLegacy(path, ROWS, layout);
@@ -36,14 +36,14 @@ it.each(['no prefix', 'inline', 'file per value', 'text pointers', 'pointers'] a
 it.each([
   ['an unfinished install', '', '1'],
   ['a lost marker', '4', '5'],
-])('finds the right generation despite %s', async (_, current, unfinished) => {
+])('migration picks the current database directory despite %s', async (_, current, unfinished) => {
   const path = await scratch(onTestFinished);
   await writeLegacy(join(path, current), ROWS);
   await writeLegacy(join(path, unfinished), ROWS.slice(9));
   expect(await migrate(path)).toEqual(WHOLE);
 });
 
-it('reports and drops a deleted record that came back without its value', async () => {
+it('migration reports and drops a deleted record that reappeared without its value', async () => {
   const path = await scratch(onTestFinished);
   await writeLegacy(path, ROWS);
   await withLevel(path, (db) => db.put(bytes(`${PREFIX}ka`), pointer(1, 14, 5000)));
@@ -53,7 +53,7 @@ it('reports and drops a deleted record that came back without its value', async 
   });
 });
 
-it('reports a wrong record count, and recounts the records', async () => {
+it('migration reports a wrong record count, and recounts the records', async () => {
   const path = await scratch(onTestFinished);
   await writeLegacy(path, ROWS);
   await withLevel(path, (db) => db.del(bytes(`${PREFIX}ks10003`)));
@@ -64,7 +64,7 @@ it('reports a wrong record count, and recounts the records', async () => {
 });
 
 it.each([/\.log$/, /\.ldb$/, /^large/, /^MANIFEST/, /^CURRENT/])(
-  'changes nothing if a file %s is damaged or missing',
+  'migration fails and changes nothing if a file that matches %s is damaged or missing',
   async (kind) => {
     const path = await scratch(onTestFinished);
     await writeLegacy(path, ROWS);
@@ -82,7 +82,7 @@ it.each([/\.log$/, /\.ldb$/, /^large/, /^MANIFEST/, /^CURRENT/])(
   },
 );
 
-it('does not migrate a database that is in use', async () => {
+it('migration refuses a database that is in use', async () => {
   const path = await scratch(onTestFinished);
   await writeLegacy(path, ROWS);
   await withLevel(path, () => expect(migrate(path)).rejects.toMatchObject({ kind: 'locked' }));

@@ -63,14 +63,14 @@ const CURES: Record<string, Change> = {
   'left in a replaced generation': () => replaceAll(engine),
 };
 
-describe.each(Object.entries(READS))('a %s of an old view', (_, read) => {
-  it.each(Object.entries(CURES))('does not report a value that was %s', async (_, cure) => {
+describe.each(Object.entries(READS))('a %s of an outdated read view', (_, read) => {
+  it.each(Object.entries(CURES))('raises no damage report for a damaged value that has since been %s', async (_, cure) => {
     await damage(first);
     await expect(read(cure)).rejects.toMatchObject({ ...CORRUPT, path: file });
     expect(onDamage).not.toHaveBeenCalled();
   });
 
-  it('reports a value that is still in use, in the file of a repaired one', async () => {
+  it('reports a damaged current value even if another value in its file has been repaired', async () => {
     await damage(first);
     await damage(second);
     await expect(read(() => engine.replaceValues([second]))).rejects.toMatchObject(CORRUPT);
@@ -80,7 +80,7 @@ describe.each(Object.entries(READS))('a %s of an old view', (_, read) => {
   it.each([
     ['missing', rm],
     ['truncated', truncate],
-  ])('reports a %s file only until its values are repaired', async (_, lose) => {
+  ])('reports a %s value file as damage only until its values are repaired', async (_, lose) => {
     await engine.compact();
     await lose(file);
     await expect(read(async () => {})).rejects.toMatchObject(CORRUPT);
@@ -100,19 +100,19 @@ describe('a scrub that began before a repair', () => {
     await engine.scrub(() => (repair ??= engine.replaceValues([first])));
   }
 
-  it('skips the repaired value', async () => {
+  it('does not report the repaired value as damaged', async () => {
     await scrubAcrossRepair();
     expect(onDamage).not.toHaveBeenCalled();
   });
 
-  it('goes on to report damage after that value', async () => {
+  it('reports a second damaged value that follows the repaired one', async () => {
     await damage(second);
     await expect(scrubAcrossRepair()).rejects.toMatchObject({ lost: { key: second.key } });
     expect(onDamage).toHaveBeenCalledOnce();
   });
 });
 
-it('the simulated engine reports damage only in its current rows', async () => {
+it('the simulated engine raises no damage report for records that have since been replaced', async () => {
   const stored = { engine: new MemoryEngine(), damages: new Map() };
   const simulated = new DamageableEngine(stored, 'db', onDamage);
   await simulated.write([first]);

@@ -107,7 +107,7 @@ const SCENARIOS = [
 ];
 
 it.each(SCENARIOS)(
-  '$name survives a power loss, but not without its syncs',
+  'the $name workload loses no data in a power loss, and does lose data if a required sync is omitted',
   { timeout: 600_000 },
   async ({ name, prepare, needed }) => {
     const work = await scratch(onTestFinished);

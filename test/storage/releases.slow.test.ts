@@ -22,7 +22,7 @@ async function expectRefusal(dataDir: string, release: string) {
   expect((await (await spawnMember(dataDir, release)).program.end()).code).not.toBe(0);
 }
 
-it.each(WITH_DATA)('opens the recorded directory of %s', async (commit) => {
+it.each(WITH_DATA)('a member serves the same data from a data directory written by release %s', async (commit) => {
   const { dataDir, digest } = await recordedData(commit);
   const { client, program, stop } = await startMember(dataDir);
   expect(await digestOf(client)).toBe(digest);
@@ -36,7 +36,7 @@ it.each([
   ['50064bc', 'SIGTERM', false],
   ['50064bc', 'SIGKILL', true],
 ] as const)(
-  'opens a directory of %s after %s (restored: %s)',
+  'a member serves all data that release %s left after %s (restored from a backup: %s)',
   OLD_BUILD,
   async (commit, signal, isRestored) => {
     const release = await builtRelease(commit);
@@ -100,7 +100,7 @@ it.each(RELEASES.slice(RELEASES.indexOf('eefdbee'), -1))(SHARES, OLD_BUILD, expe
 it.each([NEWEST_RELEASE])(SHARES, expectSharing);
 
 it(
-  'etcdutl migrates a directory of 50064bc only for a command that writes',
+  'etcdutl migrates a data directory of release 50064bc only for a command that writes',
   OLD_BUILD,
   async () => {
     const release = await builtRelease('50064bc');
@@ -134,7 +134,7 @@ it(
   },
 );
 
-it('a new directory survives a start of each release with an older format', OLD_BUILD, async () => {
+it('releases with an older storage format refuse a current data directory and leave its data intact', OLD_BUILD, async () => {
   const dataDir = await scratch(onTestFinished);
   const { client, stop } = await startMember(dataDir, PROJECT);
   await fill(client, 0);

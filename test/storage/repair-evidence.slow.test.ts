@@ -60,7 +60,7 @@ async function runOther(node: Node, name: keyof typeof PROGRAMS, flags: string[]
 }
 
 describe.each(['this server', 'etcd 3.4', 'etcd 3.7'] as const)(
-  'a history begun by %s',
+  'a damaged data directory first written by %s',
   (first) => {
     const outcomes: Record<string, number> = {};
     afterAll(() => console.info(`repairs of histories begun by ${first}:`, outcomes));
@@ -136,7 +136,7 @@ describe.each(['this server', 'etcd 3.4', 'etcd 3.7'] as const)(
   },
 );
 
-describe('a bug in the replay', () => {
+describe("a bug planted in a repair's WAL replay", () => {
   const BUGS: Record<string, [request: string, change: object]> = {
     'changes a value': ['put', { value: Buffer.from('wrong') }],
     'drops a deletion': ['deleteRange', { key: 'absent' }],
@@ -174,7 +174,7 @@ describe('a bug in the replay', () => {
         await remove(join(node.db, 'large'));
       },
     ],
-  ])('is caught by %s', (evidence, damage) => {
+  ])('is caught by comparison with %s', (evidence, damage) => {
     it.each(Object.entries(BUGS))('if it %s', async (_, bug) => {
       const node = await newNode();
       await node.start({ bcryptCost: 4 });
@@ -202,7 +202,7 @@ describe('a bug in the replay', () => {
   });
 });
 
-it('replays the WAL to the same state after the flags have changed', async () => {
+it('a repair from the WAL restores the same members and lease TTL after the flags have changed', async () => {
   const node = await newNode();
   await node.start({ maxLearners: 2, electionTimeout: 40_000 });
   const { rpc } = node.etcd.client;
@@ -222,7 +222,7 @@ it('replays the WAL to the same state after the flags have changed', async () =>
   }
 });
 
-it('reports a repair as unverified if nothing is left to compare it with', async () => {
+it('a repair is reported as unverified if both the old backend and its digest file are gone', async () => {
   const node = await newNode();
   await node.start({ snapshotCount: 10_000 });
   await fill(node);
@@ -235,7 +235,7 @@ it('reports a repair as unverified if nothing is left to compare it with', async
   expect(logOf(node, 'it is unverified')).not.toBe('');
 });
 
-it('refuses a WAL that ends before the recorded digest', async () => {
+it('a member that lost its backend refuses to start if its WAL lacks entries that it had applied', async () => {
   const node = await newNode();
   await node.start();
   await node.etcd.close();
@@ -248,7 +248,7 @@ it('refuses a WAL that ends before the recorded digest', async () => {
   await expect(node.start()).rejects.toThrow(/truncated or lost.*was applied/);
 });
 
-it('verifies the repair of a directory that eefdbee wrote to against the damaged backend', {
+it('a repair is verified against the damaged backend if the older release eefdbee last wrote to it', {
   tags: 'ci-long',
 }, async () => {
   const node = await newNode();
@@ -305,7 +305,7 @@ describe('transactions that etcd 3.4 allows and this server does not', () => {
     await expect(node.start()).rejects.toThrow(/its revision is \d+, but \d+ in the digest/);
   });
 
-  it('stop a takeover while they are only in the WAL', async () => {
+  it("prevent a takeover of etcd's data directory while they are only in its WAL", async () => {
     const node = await newNode();
     await (await write(node, ['--backend-batch-interval=1h'])).stop('SIGKILL');
     await expect(node.start()).rejects.toThrow(/may have acknowledged.*write any key/);

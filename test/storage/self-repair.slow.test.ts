@@ -65,14 +65,14 @@ describe('a single member', () => {
     expect((await rpc.memberList({})).members).toHaveLength(2);
   });
 
-  it('does not replay the WAL of a restore into an empty store', async () => {
+  it('that was restored from a snapshot refuses to start if its backend is deleted', async () => {
     const { leader: node } = await cluster(1, 'restored');
     await node.etcd.close();
     await remove(node.db);
     await expect(node.start()).rejects.toThrow(/snap.db.*cannot be repaired.*snapshot restore/);
   });
 
-  it('does not wait for a member whose addition was refused when it was applied', async () => {
+  it('fails an impossible repair instead of waiting for a peer whose addition was refused', async () => {
     const { leader: node } = await cluster(1, 'restored', { snapshotCount: 1000 });
     const { rpc } = node.etcd.client;
     const add = async () =>
@@ -132,7 +132,7 @@ describe('a single member', () => {
   });
 
   it.each(['kv/range', 'maintenance/hashkv', 'maintenance/snapshot'])(
-    'names the damage in the response to %s',
+    'responds to %s with a "storage is damaged" error if a value cannot be repaired',
     async (call) => {
       const { leader: node } = await cluster(1, 'restored');
       await node.etcd.close();
@@ -170,7 +170,7 @@ describe('a single member', () => {
 });
 
 describe('one of three members', { timeout: 60_000 }, () => {
-  it('heals from a peer while it runs as the leader', async () => {
+  it('repairs its backend from a peer while it is the leader', async () => {
     const { leader, follower } = await cluster(3, 'restored', SCRUB);
     await damageValue(leader);
     await leader.healed(FROM_PEER);
@@ -178,7 +178,7 @@ describe('one of three members', { timeout: 60_000 }, () => {
     expect(await leader.state()).toEqual(await follower.state());
   });
 
-  it('keeps its directory locked while it waits for a peer, and keeps entries the peer lacks', async () => {
+  it('keeps its directory locked while it waits for a peer to repair from, and keeps entries that the peer lacks', async () => {
     const { leader, follower, third } = await cluster(3, 'restored');
     await follower.etcd.close();
     await follower.start({ snapshotCount: 10_000 });
@@ -199,7 +199,7 @@ describe('one of three members', { timeout: 60_000 }, () => {
     expect([await follower.state(), await third.state()]).toEqual([state, state]);
   });
 
-  it('does not help a lagging member to lead after its directory was emptied', async () => {
+  it('does not help elect a lagging member after its own directory was wiped', async () => {
     const { leader, follower, third } = await cluster(3, 'new');
     await third.etcd.close();
     await leader.etcd.client.put('acknowledged', 'yes');

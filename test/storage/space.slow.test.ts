@@ -85,7 +85,7 @@ describe('a defragmentation', () => {
   });
 });
 
-describe('with the extensions', () => {
+describe('a member with the --ext-space-* settings', () => {
   const quotaBackendBytes = 1024 * KIB;
 
   async function fill(etcd: Etcd): Promise<void> {
@@ -103,7 +103,7 @@ describe('with the extensions', () => {
     return /^etcd_ext_space_warning (.*)$/m.exec(metrics)?.[1];
   }
 
-  it('warns before the quota, and clears the NOSPACE alarm once there is space', async () => {
+  it('turned on warns before it reaches the quota, and clears the NOSPACE alarm once there is space', async () => {
     const extensions = { extSpaceWarningPercent: 50, extSpaceAlarmClearPercent: 80 };
     const etcd = await start({ memory: true, quotaBackendBytes, ...extensions });
     expect(await warning(etcd)).toBe('0');
@@ -116,7 +116,7 @@ describe('with the extensions', () => {
     await until('no warning', async () => (await warning(etcd)) === '0');
   });
 
-  it('turned off, neither warns before the quota nor clears the NOSPACE alarm', async () => {
+  it('turned off neither warns before it reaches the quota nor clears the NOSPACE alarm', async () => {
     const etcd = await start({ memory: true, quotaBackendBytes });
     await fill(etcd);
     await compactAll(etcd);

@@ -90,7 +90,7 @@ function endingAt(step: number): Disk {
   };
 }
 
-it('reports its progress, so that systemd does not cut a long conversion short', async () => {
+it('a takeover reports its progress, so that systemd does not time out a long conversion', async () => {
   const { config } = configFromOptions({ dataDir: await copyOf(theirs) });
   let reports = 0;
   const startup = { progressed: () => void reports++, waiting() {}, blocked() {} };
@@ -101,8 +101,8 @@ it('reports its progress, so that systemd does not cut a long conversion short',
 describe.each([
   ['taking over', () => theirs, take],
   ['giving back', () => mine, giveBack],
-] as const)('%s', (_, from, change) => {
-  it('resumes or restarts the takeover, wherever it was interrupted', async () => {
+] as const)("%s a data directory of Go's etcd", (_, from, change) => {
+  it('loses no data, whichever step is interrupted', async () => {
     let isInterrupted = true;
     for (let step = 1; isInterrupted; step++) {
       const dataDir = await copyOf(from());
@@ -117,7 +117,7 @@ describe.each([
   }, 120_000);
 });
 
-it('takes over a directory without snapshot files, as etcd 3.8 leaves it', async () => {
+it('a member takes over a directory without snapshot files, as etcd 3.8 leaves it', async () => {
   const dataDir = await copyOf(theirs);
   const snapDir = join(dataDir, 'member/snap');
   const files = (await readdir(snapDir)).filter((name) => name.endsWith('.snap'));
@@ -126,7 +126,7 @@ it('takes over a directory without snapshot files, as etcd 3.8 leaves it', async
   expect(await serving(dataDir)).toEqual(expected);
 });
 
-describe('an etcd that stopped just after starting', () => {
+describe('a member starts on the data directory of an etcd that stopped', () => {
   it.each([
     ['before its database had a page', Buffer.alloc(0)],
     ['before its database had a bucket', emptyBbolt()],

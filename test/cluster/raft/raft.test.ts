@@ -20,9 +20,9 @@ function rerun(story: Story): Story {
   return { ...story, blocks };
 }
 
-describe('raft stories', () => {
+describe('the Raft scenario files', () => {
   const names = readdirSync(folder).filter((name) => name.endsWith('.txt'));
-  test.each(names)('%s', (name) => {
+  test.each(names)('replay with their recorded output: %s', (name) => {
     const path = new URL(name, folder);
     const text = readFileSync(path, 'utf8');
     const actual = printStory(rerun(parseStory(text)));

@@ -59,12 +59,12 @@ describe('at a member without a leader', () => {
     expect(await cancelled(call)).toMatchObject({ outcome: errors.contextCanceled, entries: 0 });
   });
 
-  it('a cancelled renewal is never forwarded', async () => {
+  it('a cancelled lease renewal is never forwarded', async () => {
     const result = await cancelled(({ lease }, caller) => lease.renew({ id: LEASE }, caller));
     expect(result).toMatchObject({ outcome: errors.contextCanceled, renewals: 0 });
   });
 
-  it('a cleanup write is still proposed after its call is cancelled', async () => {
+  it('a write that is marked to outlive its call is proposed even after the call is cancelled', async () => {
     const result = await cancelled((at, caller, running) =>
       put(at, keepingWrites(caller), running),
     );
@@ -90,7 +90,7 @@ describe('a write that was forwarded to a leader that is lost', () => {
   });
 
   // The worst case of the retry: a client may have given up without the member noticing.
-  it('is proposed again otherwise', async () => {
+  it('is proposed again if its client has not cancelled it', async () => {
     expect(await valuesAfter(false)).toEqual(['old', 'new']);
   });
 });

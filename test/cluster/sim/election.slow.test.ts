@@ -3,11 +3,11 @@
 import { expect, it } from 'vitest';
 import { outcomeOf } from './election/outcome.ts';
 
-it('the sample election fails over on a real member', async () => {
+it('the sample leader-election program fails over when run against a real member', async () => {
   expect(await outcomeOf('real')).toEqual({ leaders: [0, 1] });
 });
 
-it('finds a bug planted in the election, and shrinks it to faults that correct code survives', async () => {
+it('the simulator finds a bug planted in an election program, and shrinks the faults to a set that correct code survives', async () => {
   const { seed, message, schedule: faults } = await outcomeOf('planted');
   expect(message).toMatch(/^seed \d+: w\d failed with an uncaught exception: two leaders\n/);
   expect(faults?.length).toBeOneOf([1, 2, 3]);

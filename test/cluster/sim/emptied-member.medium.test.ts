@@ -66,8 +66,8 @@ async function withLaggingMember() {
   return { cluster, leader, lagging, emptied };
 }
 
-describe.each(STATES)('with the cluster state %s, an emptied member', (state) => {
-  it('does not elect a lagging member, and says for whom it waits', async () => {
+describe.each(STATES)('with --initial-cluster-state=%s, a member whose data was wiped', (state) => {
+  it('does not help elect a lagging member, and reports which peers it is waiting for', async () => {
     const { cluster, leader, lagging, emptied } = await withLaggingMember();
     restartEmpty(emptied, state);
     await cluster.until(10_000);
@@ -127,7 +127,7 @@ describe.each(STATES)('with the cluster state %s, an emptied member', (state) =>
   });
 });
 
-it('a power loss at any point of the recovery does no harm', async () => {
+it('no acknowledged write is lost if a wiped member loses power at any point of its recovery', async () => {
   const { cluster, leader, emptied } = await withLaggingMember();
   /** Returns false if the member has nothing more to write. */
   const interrupt = async (operations: number, ms: number): Promise<boolean> => {
@@ -153,7 +153,7 @@ it('a power loss at any point of the recovery does no harm', async () => {
   expect(written(cluster)).toEqual(['acknowledged']);
 });
 
-it('an emptied member still waits for its peers after a power loss while none of them runs', async () => {
+it('a wiped member keeps waiting for its peers if it loses power while they are all down', async () => {
   const { cluster, lagging, emptied } = await withLaggingMember();
   restartEmpty(emptied, 'existing');
   await cluster.until(10_000);
@@ -163,7 +163,7 @@ it('an emptied member still waits for its peers after a power loss while none of
   expect(runningOn(emptied).replica.awaited?.members).toHaveLength(2);
 });
 
-it('an emptied member waits for the third member, even if the second has every entry', async () => {
+it('a wiped member of three waits for both peers, even if the running peer has every entry', async () => {
   const { cluster, leader, followers } = await started(1);
   const [gone, emptied] = followers;
   expect(await put(cluster, leader, 'everywhere')).toHaveProperty('header');
@@ -196,7 +196,7 @@ describe('a member that has never run', () => {
     expect(lists.map(({ mock }) => mock.calls.length)).toEqual([0, 0, 0]);
   });
 
-  it('completes a quorum at once, although the cluster has run without it', async () => {
+  it('counts toward the quorum as soon as it starts, even if the cluster has run without it', async () => {
     const { cluster, initialMembers } = newCluster();
     const [one, two, late] = initialMembers;
     for (const machine of [one, two]) machine.boot();
@@ -209,7 +209,7 @@ describe('a member that has never run', () => {
     expect(written(cluster)).toEqual(['early', 'late']);
   });
 
-  it('needs the member list of the leader or of another peer, and says so', async () => {
+  it("reports that it is waiting, and serves once it can fetch a peer's member list", async () => {
     const { cluster, initialMembers } = newCluster();
     const [one, two, late] = initialMembers;
     for (const machine of [one, two]) machine.boot();

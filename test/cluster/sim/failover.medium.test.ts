@@ -62,8 +62,8 @@ async function failover(seed: number, fault: Fault, checksTerms: boolean) {
   return new Set(calls.flatMap(({ kind, error }) => (error ? `${kind}: ${error.message}` : [])));
 }
 
-describe('every call ends within 300 ms of the election, and no write is applied twice', () => {
-  it.each(Object.keys(FAULTS) as Fault[])('none fails when the leader %s', async (fault) => {
+describe('in a failover, calls end within 300 ms of the election, no write is applied twice, and', () => {
+  it.each(Object.keys(FAULTS) as Fault[])('no call fails when the leader %s', async (fault) => {
     for (const seed of SEEDS) expect(await failover(seed, fault, true)).toEqual(new Set());
   });
 
@@ -75,12 +75,12 @@ describe('every call ends within 300 ms of the election, and no write is applied
     },
   );
 
-  it("a leader that is stopped passes on the proposals of Go's followers", async () => {
+  it('a leader that shuts down forwards the proposals of Go followers', async () => {
     for (const seed of SEEDS) expect(await failover(seed, 'is stopped', false)).toEqual(new Set());
   });
 });
 
-it('does not propose a write again that came back inside a snapshot', async () => {
+it('a follower does not propose a pending write again if a received snapshot already contains it', async () => {
   const { cluster, leader } = await started(1, { snapshotCatchupEntries: 5 });
   const [follower, other] = cluster.machines.filter((one) => one !== leader && one.running) as [
     Machine,

@@ -77,7 +77,7 @@ describe('a dead leader', () => {
   );
 
   it.each([{ preVote: false }, { extDisableFastFailover: true }, { extBehaveAs: '3.7' }])(
-    'is not replaced early with %j',
+    'is not replaced before the election timeout with the settings %j',
     async (settings) => {
       const { cluster, leader, followers } = await started(1, settings);
       new Refusals(cluster);
@@ -89,14 +89,14 @@ describe('a dead leader', () => {
     },
   );
 
-  it('is not replaced early if a Go member could win', async () => {
+  it('is not replaced before the election timeout if a Go member could win', async () => {
     const five = await started(1, {}, 5);
     const go = runningOn(five.followers[1]).replica.memberId;
     five.cluster.network.checksProposalTerms = (id) => id !== go;
     expect((await failover(five)).ms).toBeGreaterThan(800);
   });
 
-  it('is replaced early although another member is down', async () => {
+  it('is replaced before the election timeout even if another member is down', async () => {
     const five = await started(1, {}, 5);
     five.followers[1].bootstrapFlags = null;
     five.followers[1].kill();
@@ -106,7 +106,7 @@ describe('a dead leader', () => {
     expect((await failover(five)).ms).toBeLessThan(250);
   });
 
-  it('is not replaced early if its host is silent', async () => {
+  it('is not replaced before the election timeout if its host does not respond at all', async () => {
     const three = await started(1);
     three.cluster.network.isSilent = true;
     expect((await failover(three)).ms).toBeGreaterThan(800);
@@ -131,7 +131,7 @@ it.each([3, 5])(
 it.each([
   ['the leader', 3, 0],
   ['its follower', 5, 1],
-])('a lease that is renewed at %s behind a firewall lasts for its TTL', async (_, size, others) => {
+])('a lease lasts its full TTL if it is renewed while the leader is firewalled (renewed at %s)', async (_, size, others) => {
   for (const seed of SEEDS) {
     const { cluster, leader, followers } = await started(seed, {}, size);
     // The leader's quorum check may be due at any time.
@@ -155,7 +155,7 @@ it('a replaced leader does not report a lease that its successor granted as miss
   expect(responses).toMatchObject([{ ttl: 60 }, { grantedTtl: 60 }]);
 });
 
-it("a renewal times out while heartbeat responses lack the leader's timestamp", async () => {
+it("a lease renewal times out while heartbeat responses lack the leader's timestamp", async () => {
   const { cluster, leader } = await started(1);
   await outcomeOf(cluster, leader, ({ lease }) => lease.leaseGrant({ id: ID, ttl: 3 }));
   cluster.network.isIgnored = (message) => {

@@ -7,7 +7,7 @@ import { BUGS, optionsOf } from './guide.ts';
 
 const SEEDS = Number(process.env['SEEDS'] ?? 100);
 
-it('shrinks a failure to the schedule that the page shows', async () => {
+it('the simulator shrinks each example failure to the fault schedule printed in the guide', async () => {
   expect.hasAssertions();
   for (const { buggy, shown } of BUGS.filter((bug) => bug.shown.length > 0)) {
     const output = await simulate(optionsOf(buggy)).then(() => 'every seed passed', String);

@@ -5,8 +5,8 @@ import { type SimulationError, simulate } from '../../../src/kit/simulation/simu
 import { missingOutput } from '../../support/page.ts';
 import { BUGS, optionsOf } from './guide.ts';
 
-describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom, shown }) => {
-  it('is found within 200 seeds, replays, and is gone after the fix', async () => {
+describe.each(BUGS)("the guide's example bug $title", { timeout: 600_000 }, ({ buggy, fixed, symptom, shown }) => {
+  it('is found within 200 seeds, recurs with the same seed, and disappears with the fix', async () => {
     // Shrinking would take most of the time, and has its own tests.
     const options = { ...optionsOf(buggy), shrink: false };
     const found = simulate({ ...options, seeds: 200 });
@@ -20,7 +20,7 @@ describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom, sh
     await simulate({ ...optionsOf(fixed), seed, seeds: 2 });
   });
 
-  it('does not show without faults', async () => {
+  it('does not occur when no faults are injected', async () => {
     const result = await simulate({ ...optionsOf(buggy), faults: [], seeds: 1 });
     expect(result.timeline.join()).not.toMatch(/fault: |failed/);
   });

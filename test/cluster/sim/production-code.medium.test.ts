@@ -11,13 +11,13 @@ import { firstCode } from '../../support/markdown.ts';
 const ROOT = join(import.meta.dirname, '../../..');
 const node = (file: string) => promisify(execFile)(process.execPath, [file]);
 
-it("finds two leaders in etcd3's election", async () => {
+it("the simulator finds two simultaneous leaders in the etcd3 package's election", async () => {
   await expect(node(join(ROOT, 'docs/simulation/etcd3-election.mjs'))).rejects.toThrow(
     /seed 1: w\d failed: two leaders.*It still fails with/s,
   );
 });
 
-it('gives each worker fresh module state, and simulates the client of that module', async () => {
+it('each simulated worker can load a fresh copy of a module, whose etcd client is simulated too', async () => {
   const page = readFileSync(join(ROOT, 'docs/simulation.md'), 'utf8');
   const dir = mkdtempSync(join(tmpdir(), 'etcd-fresh-'));
   for (const name of ['app', 'node_modules']) mkdirSync(join(dir, name));

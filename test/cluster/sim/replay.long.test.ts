@@ -35,7 +35,7 @@ async function otherNode(): Promise<string> {
 }
 
 it.runIf(process.platform === 'linux').each(BUGS)(
-  '$title: the same traces on two Node releases',
+  "the guide's example $title gives the same traces on two Node releases",
   LIMIT,
   async ({ fixed }) => {
     const program = fixed
@@ -49,7 +49,7 @@ it.runIf(process.platform === 'linux').each(BUGS)(
 );
 
 it.runIf(process.platform === 'linux')(
-  'an election on plain timers: the same failure, schedule and traces on two Node releases',
+  "a simulated election that uses Node's timers gives the same failure and traces on two Node releases",
   LIMIT,
   async () => {
     const node = await otherNode();

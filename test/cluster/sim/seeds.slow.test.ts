@@ -27,11 +27,11 @@ const batches = Array.from(
   (_, i) => CI_SEEDS.first + i * SEEDS_PER_TEST,
 );
 
-describe('no acknowledged write is lost, histories are linearizable, clusters recover', {
+describe('simulated clusters lose no acknowledged write, stay linearizable and recover', {
   tags: 'ci-long',
 }, () => {
   it.each(batches)(
-    `from seed %d on`,
+    'for the batch of seeds that starts at %d',
     async (first) => {
       const last = Math.min(first + SEEDS_PER_TEST - 1, CI_SEEDS.last);
       for (let seed = first; seed <= last; seed++) {
@@ -44,7 +44,7 @@ describe('no acknowledged write is lost, histories are linearizable, clusters re
   );
 
   // Faults that prevent everything, or do not come about, would show nothing.
-  it('with every kind of fault', () => {
+  it('in runs that together inject each listed kind of fault more than ten times', () => {
     for (const name of [
       'heard ok',
       'heard unknown',
@@ -90,14 +90,14 @@ it.each([
   ['random', 60],
   ['aimed', 10],
   ['operated', 10],
-] as const)('the first %s seeds pass', async (mode, last) => {
+] as const)('the simulation finds no failure with the first seeds of its %s mode', async (mode, last) => {
   for (let seed = 1; seed <= last; seed++) {
     const { failure } = await simulate(seed, MODES[mode].options);
     if (failure !== null) throw new Error(`${mode} seed ${seed}`, { cause: failure });
   }
 });
 
-it('a quorum serves while all other members keep their faults', {
+it('a healthy quorum serves while the other members have permanent faults', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const seen = new Set<string>();
@@ -129,7 +129,7 @@ it('a quorum serves while all other members keep their faults', {
   expect(expected.filter((name) => !seen.has(name))).toEqual([]);
 });
 
-it('targeted faults reach every rare state, and clusters survive', {
+it('simulated clusters survive targeted faults that drive them into every listed rare state', {
   tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {
@@ -149,7 +149,7 @@ it('targeted faults reach every rare state, and clusters survive', {
   expect([...missing]).toEqual([]);
 });
 
-it('emptied disks lose no acknowledged write', { timeout: TIMEOUT_MS }, async () => {
+it("a simulated cluster loses no acknowledged write when members' disks are wiped", { timeout: TIMEOUT_MS }, async () => {
   const missing = new Set([
     'disks emptied with cluster state new',
     'disks emptied with cluster state existing',
@@ -165,7 +165,7 @@ it('emptied disks lose no acknowledged write', { timeout: TIMEOUT_MS }, async ()
   expect([...missing]).toEqual([]);
 });
 
-it("an operator's procedures raise no alarm, and mistakes do", {
+it('correct operator procedures raise no divergence alarm, and operator mistakes are detected', {
   tags: 'ci-long',
   timeout: TIMEOUT_MS,
 }, async () => {

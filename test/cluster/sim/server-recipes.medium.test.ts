@@ -74,7 +74,7 @@ it("the server's locks and elections have one holder under faults", async () => 
   expect(Math.min(...(await contend(lock, lock, lead, lead)))).toBeGreaterThan(SEEDS);
 });
 
-it('a worker that does not wait for the lock is reported', async () => {
+it('the simulator reports a worker that proceeds without waiting for its lock', async () => {
   const intrude: Recipe = (context, lease) => hold(context, lease, null);
   await expect(contend(lock, intrude)).rejects.toThrow('two holders');
 });

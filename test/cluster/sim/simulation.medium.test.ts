@@ -6,8 +6,8 @@ import type { StateMachine } from '../../../src/replica/apply/state-machine.ts';
 import { Cluster } from './cluster.ts';
 import { areEqual, simulate } from './simulation.ts';
 
-describe('the same seed', () => {
-  it.each([1, 2, 3, 4, 5, 8, 13])('%d gives the same trace', async (seed) => {
+describe('a simulation', () => {
+  it.each([1, 2, 3, 4, 5, 8, 13])('gives the same trace when run twice with seed %d', async (seed) => {
     const once = await simulate(seed);
     expect(once.failure).toBeNull();
     const again = await simulate(seed, { isVerbose: true });
@@ -16,7 +16,7 @@ describe('the same seed', () => {
     expect(again.lines.length).toBeGreaterThan(100);
   });
 
-  it('gives a trace that differs from those of other seeds', async () => {
+  it('gives different traces for different seeds', async () => {
     const hashes = new Set<string>();
     for (const seed of [21, 23, 25]) hashes.add((await simulate(seed)).traceHash);
     expect(hashes.size).toBe(3);

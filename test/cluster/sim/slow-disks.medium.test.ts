@@ -142,7 +142,7 @@ it('a candidate with a fast disk waits for the only other voter, whose disk is s
   }
 });
 
-describe('a member that does not serve logs why', () => {
+describe('a member', () => {
   async function reasonsOf(fault: (three: Awaited<ReturnType<typeof started>>) => Machine) {
     const three = await started(1);
     const { cluster, leader } = three;
@@ -163,11 +163,11 @@ describe('a member that does not serve logs why', () => {
     return warn.mock.calls.map(([, fields]) => fields['waiting-for']);
   }
 
-  it('but not while it serves', async () => {
+  it('logs no reason for waiting while it serves normally', async () => {
     expect(await reasonsOf(({ followers }) => followers[0])).toEqual([]);
   });
 
-  it('when its disk hangs, and it has only reads', async () => {
+  it('logs that it waits for a WAL sync when its disk hangs, even if it receives only reads', async () => {
     const reasons = await reasonsOf(({ cluster, followers: [follower] }) => {
       follower.disk.stallUntil(cluster.timeline.nowMs + 60_000);
       return follower;
@@ -175,7 +175,7 @@ describe('a member that does not serve logs why', () => {
     expect(reasons).toEqual(['its disk to sync the WAL']);
   });
 
-  it('when it hears the leader, but cannot reach it', async () => {
+  it('logs that it waits for the leader when it can receive from the leader but not send to it', async () => {
     const reasons = await reasonsOf(({ cluster, leader, followers: [follower] }) => {
       cluster.network.link(follower.number, leader.number).isCut = true;
       return follower;
@@ -183,7 +183,7 @@ describe('a member that does not serve logs why', () => {
     expect(reasons).toEqual(['entries or a snapshot from the leader']);
   });
 
-  it('when its process did not run', async () => {
+  it('logs that its process did not run after its event loop was blocked', async () => {
     const reasons = await reasonsOf(({ followers: [follower] }) => {
       runningOn(follower).proc.block(6000);
       return follower;

@@ -50,7 +50,7 @@ it.each(['leader', 'follower'])(
   },
 );
 
-it('a checkpoint does not count a stall against a lease', async () => {
+it('a lease checkpoint does not subtract the time that all members were paused from the TTL', async () => {
   const set = new Map([['LeaseCheckpoint', true]] as const);
   const featureGates = { set, text: 'LeaseCheckpoint=true' };
   const { cluster, members, leader, followers } = await started(1, { featureGates });
@@ -79,7 +79,7 @@ it('an abandoned lease still expires, though late, on a leader that keeps stalli
   expect(stalls).toBeLessThanOrEqual(Math.ceil((TTL * 1000 + 250) / 300) + 3);
 });
 
-it('a forwarded renewal counts while it waits for a slow leader to apply entries', async () => {
+it('a lease does not expire while its forwarded renewal waits for a slow leader to apply entries', async () => {
   const { cluster, leader, followers, keepRenewing, leases } = await withLeases(2);
   // Faster than an election timeout, so the leader stays, and is always behind its followers.
   leader.disk.syncMs = 950;

@@ -9,7 +9,7 @@ import { Operator } from './operator.ts';
 import { outcomeOf, runningOn, started } from './three-members.ts';
 
 it.each([2, 3])(
-  'a cluster that stopped when it replaced %d of three voters recovers once all members restart',
+  'a cluster that got stuck replacing %d of its three voters recovers once all members restart',
   async (count) => {
     const { cluster, leader, followers } = await started(1);
     const operator = new Operator(cluster, seededRandom(1n), true);

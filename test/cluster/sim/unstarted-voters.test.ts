@@ -18,7 +18,7 @@ it.each([
   { voters: 2, removed: 1, added: 3, needed: 2 },
   { voters: 3, removed: 1, added: 4, needed: 2 },
 ])(
-  '$voters voters that add $added serve again once $needed of those have started',
+  'a cluster of $voters that adds $added voters accepts writes again once $needed of them have started',
   async ({ voters, removed, added, needed }) => {
     const cluster = new Cluster(1, { ...PLAN, initialMembers: 0 });
     // A joining member asks the lowest peer URL first, which is then that of another new member.

@@ -11,7 +11,7 @@ import {
   startEtcd,
 } from '../../../src/index.ts';
 
-it('a lock keeps its key and revision in JSON and in a copy', async () => {
+it("a lock's key and revision survive JSON.stringify() and object spread", async () => {
   await using etcd = await startEtcd();
   const lock = await etcd.client.lock('job');
   const data = { key: lock.key, revision: 2 };
@@ -62,7 +62,7 @@ it('a transaction can be built step by step in a reassigned variable', async () 
   expect(await etcd.dump()).toEqual({ a: '1', b: '2' });
 });
 
-it('a dump has text values unless the caller asks for others', async () => {
+it('dump() types its values as strings unless the caller gives another type argument', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });
   const text: Awaited<ReturnType<Etcd['dump']>> = await etcd.dump();
   expectTypeOf(text).toEqualTypeOf<Record<string, string>>();

@@ -6,7 +6,7 @@ import { helpOf, namesIn } from './surface.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 
-it('keeps the commands and flags of every release', async () => {
+it('the current build keeps the commands and flags of every release', async () => {
   const { commands } = recordedSurface();
   const lost: string[] = [];
   for (const [command, names] of Object.entries(commands)) {

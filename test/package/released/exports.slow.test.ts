@@ -46,18 +46,18 @@ function compile(release: string, lines: readonly string[]): string {
 
 const before = recordedSurface();
 
-it('has a recording of every release', () => {
+it('every release has a recorded list of its exports', () => {
   expect(before.releases, 'npm run record-releases').toEqual(RELEASES);
 });
 
-it('keeps its programs and entry points', () => {
+it('the package keeps the programs and entry points of earlier releases', () => {
   const now = manifestOf(ROOT);
   expect(now.bin).toMatchObject(before.bin);
   expect(Object.values(now.bin).filter((path) => !existsSync(join(ROOT, path)))).toEqual([]);
   expect(Object.keys(now.exports)).toEqual(expect.arrayContaining([...before.entryPoints]));
 });
 
-it.each(IMPORTS)('%s still has every released export', (expression) => {
+it.each(IMPORTS)('the entry point %s has every export that earlier releases had', (expression) => {
   const released = before.exports[expression] ?? {};
   expect(released).toHaveProperty('startEtcd', 'function');
   expect(exportsOf(ROOT, expression)).toMatchObject(released);
@@ -69,11 +69,11 @@ it.each([
   `require('etcd-node/jest')`,
   `import('etcd-node/node-test')`,
   `require('etcd-node/node-test')`,
-])('%s still exports test()', (expression) => {
+])('the entry point %s exports test(), as in earlier releases', (expression) => {
   expect(exportsOf(ROOT, expression)).toHaveProperty('test', 'function');
 });
 
-it('keeps the types and options of 50064bc', TIMEOUT, async () => {
+it('the current type declarations keep the types and options of release 50064bc', TIMEOUT, async () => {
   const release = await unpack('declarations');
   symlinkSync(join(ROOT, 'node_modules'), join(release, 'node_modules'));
   const reference = readFileSync(join(release, 'docs/api.md'), 'utf8');

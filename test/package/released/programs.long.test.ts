@@ -13,17 +13,17 @@ import { expectProgramsToRun, expectTestsToPass } from './suites.ts';
 const TIMEOUT = { timeout: 1_200_000 };
 const LONG = { ...TIMEOUT, tags: 'ci-long' };
 
-it.concurrent.for(RELEASES.slice(-1))('passes the tests of %s', LONG, (commit, { expect }) =>
+it.concurrent.for(RELEASES.slice(-1))('the current build passes the tests of release %s', LONG, (commit, { expect }) =>
   expectTestsToPass(commit, expect),
 );
 
 it.concurrent.for(RELEASES.slice(-1))(
-  'compiles and runs the programs of %s',
+  'the example programs of release %s compile and run against the current build',
   TIMEOUT,
   (commit, { expect }) => expectProgramsToRun(commit, expect),
 );
 
-it('reports a build that behaves or compiles differently', LONG, async ({ expect }) => {
+it("the backward-compatibility check reports planted changes to a build's behaviour and types", LONG, async ({ expect }) => {
   await using project = await projectOf('eefdbee');
   await appendFile(
     join(project.dir, 'dist/index.mjs'),
@@ -61,7 +61,7 @@ it('reports a build that behaves or compiles differently', LONG, async ({ expect
 });
 
 it.for(Object.entries(CONTRADICTIONS))(
-  'patches the tests of %s only where the next release changed the same text',
+  'each patch to the tests of release %s matches a change that the next release made to them',
   LONG,
   async ([commit, replacements], { expect }) => {
     const releases: readonly string[] = RELEASES;
@@ -77,7 +77,7 @@ it.for(Object.entries(CONTRADICTIONS))(
   },
 );
 
-it('an exception excuses only its listed failure, and is reported if it is unused', ({
+it('an entry in the list of allowed failures excuses only that failure, and is reported if unused', ({
   expect,
 }) => {
   const exceptions = [{ commit: '', reason: '', tests: { a: 'reworded' } }];

@@ -4,7 +4,7 @@ import { nodeCommand } from '../../compat/binaries.ts';
 import { recordedSurface } from './recordings.ts';
 import { statusesOf } from './surface.ts';
 
-it('keeps the routes of every release', async () => {
+it('the server keeps the API routes of every earlier release', async () => {
   const { methods, statuses } = recordedSurface();
   const released = Object.entries(methods).map(([path, post]) => ({ path, post }));
   expect(await statusesOf(nodeCommand(), released)).toEqual(statuses);

@@ -36,12 +36,12 @@ const FOR_NPM = /^(HOME|ETCD_TEST_CACHE|NODE_EXTRA_CA_CERTS|npm_config_.*|(https
  */
 const TESTED = RELEASES.slice(0, IS_FULL ? -1 : 3);
 
-it.for(TESTED)('passes the tests of %s', { timeout: 1_200_000 }, (commit) =>
+it.for(TESTED)('the current build passes the tests of release %s', { timeout: 1_200_000 }, (commit) =>
   expectTestsToPass(commit, expect),
 );
 
 it.for(RELEASES.slice(0, -1))(
-  'compiles and runs the programs of %s',
+  'the example programs of release %s compile and run against the current build',
   { timeout: 1_200_000 },
   (commit) => expectProgramsToRun(commit, expect),
 );
@@ -63,19 +63,19 @@ const SLOW_PARTS = [
   { commit: 'b4a94408', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 78 },
 ];
 
-it.for(SLOW_PARTS)('compiles the tests of the $part of $commit', async ({ commit, files }) => {
+it.for(SLOW_PARTS)('the $part tests of release $commit compile against the current build', async ({ commit, files }) => {
   await using project = await projectOf(commit);
   expect(breaks(await compile(project, files), [])).toEqual([]);
 });
 
 const RUN_PARTS = SLOW_PARTS.filter(({ commit }) => IS_FULL || commit === NEWEST_RELEASE);
 
-it('runs the slow tests of the newest release', () => {
+it('the slow backward-compatibility tests include those of the newest release', () => {
   expect(RUN_PARTS.map(({ commit }) => commit)).toContain(NEWEST_RELEASE);
 });
 
 it.for(RUN_PARTS)(
-  'passes the tests of the $part of $commit',
+  'the current build passes the $part tests of release $commit',
   { timeout: 1_200_000 },
   async ({ commit, files, tests }) => {
     await using project = await projectOf(commit);

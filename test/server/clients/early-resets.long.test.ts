@@ -21,7 +21,7 @@ async function prepared(port: number): Promise<Client> {
 }
 
 it.runIf(process.platform === 'linux')(
-  'frees connections that are reset just after their request',
+  'the server frees connections that the client resets just after sending a request',
   async () => {
     const command = [process.execPath, 'dist/etcd.js'];
     const server = await Server.start({ label: 'member', command, isSecureToo: true });

@@ -159,7 +159,7 @@ const WAYS: Record<string, Way> = {
 };
 
 describe.each(TRANSPORTS.map((one) => [one.name, one] as const))(
-  '%s: a client that',
+  'over %s, the member frees the resources of a client that',
   (_, transport) => {
     for (const [stage, reach] of Object.entries(STAGES)) {
       if (stage === 'during a watch' && transport.api === 'plain') continue;
@@ -186,7 +186,7 @@ describe.each(TRANSPORTS.map((one) => [one.name, one] as const))(
 );
 
 describe.each(TRANSPORTS.filter(({ api, isHttp2 }) => api === 'gateway' && !isHttp2))(
-  'over $name, a client that closes its side',
+  'over $name, a client that half-closes its connection',
   (transport) => {
     it('cancels its pending call, and receives status 499', async () => {
       const name = btoa(transport.name);

@@ -76,7 +76,7 @@ const CASES = (Object.keys(HOLDER_KINDS) as (keyof typeof HOLDER_KINDS)[]).flatM
 );
 
 it.each(CASES)(
-  '$count × $kind over $over, $state, delay only calls that need the same budget',
+  'clients that hold memory ($count × $kind over $over, $state) delay only calls that need the same memory budget',
   async ({ kind, over, state, count }) => {
     const clients: Client[] = [];
     onTestFinished(() => clients.forEach((client) => void client.close()));

@@ -316,7 +316,7 @@ const TESTED_ELSEWHERE: Record<string, readonly [file: string, text: string]> = 
   'Concurrent password checks': ['src/credentials/passwords.test.ts', 'concurrency'],
 };
 
-it('covers every limit that the manual lists', () => {
+it('every client limit that the manual lists has a test', () => {
   const [page = ''] = readFileSync('docs/hostile-clients.md', 'utf8').split('\n## ');
   const listed = [...page.matchAll(/^\| (.+?) \| .+ \|$/gm)].slice(1).map(([, name]) => name);
   expect(listed.sort()).toEqual(Object.keys({ ...LIMITS, ...TESTED_ELSEWHERE }).sort());
@@ -338,9 +338,9 @@ function check({ on, lowered = {}, test }: Limit): void {
   }
 }
 
-describe.each(Object.entries(LIMITS))('%s', (_, limit) => check(limit));
+describe.each(Object.entries(LIMITS))('the limit "%s" is enforced over the transport', (_, limit) => check(limit));
 
-describe('HTTP/2 streams in total', () =>
+describe('the limit on HTTP/2 streams across all connections is enforced over the transport', () =>
   check({
     on: (transport) => transport.isHttp2 && withBody(transport),
     lowered: { h2StreamsMin: 1 },

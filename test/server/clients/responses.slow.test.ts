@@ -125,7 +125,7 @@ describe('a large read', () => {
     await expectWhole(call, LARGE_BYTES);
   });
 
-  on(unary, 'waits until its deadline', async ({ member, connect, transport }) => {
+  on(unary, 'fails if its deadline passes while it waits for response memory', async ({ member, connect, transport }) => {
     await member.put(transport, 'k', 'v'.repeat(100_000));
     const free = fill(VALUES);
     const headers = { 'grpc-timeout': '100m', 'content-type': 'application/grpc' };
@@ -144,7 +144,7 @@ describe('a large read', () => {
 
   on(
     grpc,
-    'waits whether it is sorted, filtered, streamed or in a transaction',
+    'waits for response memory whether it is sorted, filtered, streamed or in a transaction',
     async ({ connect }) => {
       const free = fill(LISTS);
       const client = await connect();
@@ -165,14 +165,14 @@ describe('a large read', () => {
     },
   );
 
-  on(listing, 'does not wait behind much larger or smaller ones', async ({ connect }) => {
+  on(listing, 'does not wait behind much larger or smaller responses', async ({ connect }) => {
     const free = fill(SMALL, VALUES, HUGE);
     await expectWhole((await connect()).read(), LARGE_BYTES);
     free();
   });
 });
 
-describe('with real readers', () => {
+describe('with clients that read slowly or pause', () => {
   alone(
     grpc,
     'a list larger than every budget blocks no other call, even on its connection',
@@ -230,8 +230,8 @@ describe('with real readers', () => {
   );
 });
 
-describe('a write that returns pairs', () => {
-  alone(unary, 'waits before it is applied', async ({ member, connect, transport }) => {
+describe('a write that returns large values', () => {
+  alone(unary, 'waits for response memory before it is applied', async ({ member, connect, transport }) => {
     await member.putLarge([transport.api]);
     const free = fill(LISTS);
     const call = (await connect()).rpc(KV.DeleteRange, { ...LARGE, prev_kv: true });
@@ -243,7 +243,7 @@ describe('a write that returns pairs', () => {
     expect(await count()).not.toContain('count');
   });
 
-  on(unary, 'keeps its response while others wait', async ({ connect }) => {
+  on(unary, 'is not reset when its client stalls, even if other calls wait for memory', async ({ connect }) => {
     const client = await connect();
     const success = [{ request_put: { key: 'aw==' } }, { request_range: LARGE }];
     const write = await stall(client, () => client.rpc(KV.Txn, { success }));
@@ -268,7 +268,7 @@ describe('while other clients fill every response budget', () => {
 
   alone(
     watching,
-    'only large events wait, and not for lists',
+    'only large watch events are delayed, and only until the budget for values has room',
     async ({ member, connect, transport }) => {
       const call = (await connect()).watch();
       await until(() => call.hasBegun);
@@ -283,7 +283,7 @@ describe('while other clients fill every response budget', () => {
     },
   );
 
-  alone(grpc, 'previous values do not make a watcher wait', async ({ member, connect }) => {
+  alone(grpc, 'a prev_kv watcher of small values does not wait behind large responses', async ({ member, connect }) => {
     const client = connectClient(`127.0.0.1:${member.port}`);
     const keys = Array.from({ length: 1000 }, (_, i) => `deleted/${i}`);
     const puts = await Promise.all(keys.map((key) => client.put(key, 'v'.repeat(SMALL))));
@@ -322,7 +322,7 @@ describe('while other clients fill every response budget', () => {
   });
 });
 
-describe('a call that has waited is authorized again', () => {
+describe('authorization is checked again for a queued', () => {
   const failureOf = ({ outcome, text }: Call) => (outcome === '200' ? null : `${outcome}${text}`);
   const CALLS = {
     list: [KV.Range, LARGE],
@@ -344,7 +344,7 @@ describe('a call that has waited is authorized again', () => {
   type Auth = Member['etcd']['client']['auth'];
 
   it.each([Maintenance.Snapshot, Maintenance.HashKV])(
-    'a $name, when authentication is enabled',
+    '$name call if authentication is enabled while it waits',
     async (method) => {
       withLimits({ snapshotsMax: 1, hashesMax: 1 });
       await using member = await startMember({ bcryptCost: 4 });
@@ -368,8 +368,8 @@ describe('a call that has waited is authorized again', () => {
     },
   );
 
-  describe.each(Object.entries(CALLS))('a %s', (_, [method, request]) => {
-    it.each(Object.entries(CHANGES))('when %s', async (name, [change, failure]) => {
+  describe.each(Object.entries(CALLS))('%s', (_, [method, request]) => {
+    it.each(Object.entries(CHANGES))('if, during the wait, %s', async (name, [change, failure]) => {
       await using member = await startMember({ bcryptCost: 4 });
       responseMemory = member.memory;
       await member.putLarge(['gateway']);
@@ -412,7 +412,7 @@ describe('a call that has waited is authorized again', () => {
 describe('a client that has stopped reading', () => {
   on(
     listing,
-    'is reset only after a long time, and only if others wait',
+    'is reset only after the stall timeout, and only if other calls wait for memory',
     async ({ member, connect }) => {
       const client = await connect();
       const call = await stall(client);
@@ -434,7 +434,7 @@ describe('a client that has stopped reading', () => {
     },
   );
 
-  on(v3, 'shares its events with other watchers', async ({ member, connect, transport }) => {
+  on(v3, 'shares the memory of its buffered events with other watchers', async ({ member, connect, transport }) => {
     for (let id = 0; id < 8; id++) {
       const client = await connect();
       const call = client.watch(id);
@@ -467,7 +467,7 @@ describe('a client that has stopped reading', () => {
     },
   );
 
-  on(grpc, 'cannot pile up the responses to its watch requests', async ({ connect }) => {
+  on(grpc, 'gets "too many requests" if responses to its watch requests pile up', async ({ connect }) => {
     withLimits({ streamBufferedBytesMax: 0, watchesPerStreamMax: 10 });
     const refused = { create_request: { start_revision: -1 } };
     const call = (await connect()).rpc(Watch.Watch, ...Array(2000).fill(refused));

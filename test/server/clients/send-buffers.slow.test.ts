@@ -94,7 +94,7 @@ describe.runIf(CAN_LIMIT && HAS_FFI)('under a memory limit', () => {
     expect(await queuedWhilePaused(member, GRPC, port)).toBeLessThan(QUEUED_BYTES_MAX);
   });
 
-  it('twenty slow watchers get all events, and the member polls nothing for them', async () => {
+  it('twenty slow watchers get all events without the member polling /proc/net', async () => {
     const member = await limitedMember(256, etcd());
     await member.start();
     const watchers = await Promise.all(
@@ -115,7 +115,7 @@ describe.runIf(CAN_LIMIT && HAS_FFI)('under a memory limit', () => {
     expect(trace.log).not.toContain('/proc/net');
   });
 
-  it('a wildcard listener has the limit, serves IPv6 too, and is not shared', async () => {
+  it('a listener on 0.0.0.0 limits its kernel send queues, serves IPv6, and does not share its port', async () => {
     const member = await limitedMember(512, etcd());
     const wildcard = [`--listen-client-urls=http://0.0.0.0:${member.port}`];
     await member.start(wildcard);
@@ -128,7 +128,7 @@ describe.runIf(CAN_LIMIT && HAS_FFI)('under a memory limit', () => {
     expect(second.log).not.toContain(WARNING);
   });
 
-  it('a member with --jitless starts, and either has the limit or warns', async () => {
+  it('a member with --jitless either limits its kernel send queues or logs a warning', async () => {
     const member = await limitedMember(512, etcd('--jitless'));
     await member.start();
     const isLimited = (await queuedWhilePaused(member, GATEWAY)) < QUEUED_BYTES_MAX;
@@ -137,7 +137,7 @@ describe.runIf(CAN_LIMIT && HAS_FFI)('under a memory limit', () => {
 });
 
 describe.runIf(CAN_LIMIT)('without node:ffi', () => {
-  it('a member under a memory limit warns once of its long queues, and names the sysctl', async () => {
+  it('a member under a memory limit warns once about kernel send queues, and suggests tcp_notsent_lowat', async () => {
     const member = await limitedMember(512, WITHOUT_FFI);
     await member.start([`--listen-metrics-urls=http://127.0.0.1:${await freePort()}`]);
     expect(await queuedWhilePaused(member, GATEWAY)).toBeGreaterThan(4 * QUEUED_BYTES_MAX);
@@ -146,7 +146,7 @@ describe.runIf(CAN_LIMIT)('without node:ffi', () => {
     ]);
   });
 
-  it('a member does not warn if that sysctl is set', async () => {
+  it('a member does not warn about kernel send queues if tcp_notsent_lowat is set', async () => {
     const script = 'ip link set lo up && sysctl net.ipv4.tcp_notsent_lowat=16384 && exec "$@"';
     const member = await limitedMember(512, [
       'unshare',

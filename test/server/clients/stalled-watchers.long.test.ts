@@ -41,7 +41,7 @@ const CASES = TRANSPORTS.filter(({ api }) => api !== 'plain').flatMap((transport
 );
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(CASES)(
-  '%s, values of %i bytes: the member stays within its limit, and a reader misses nothing',
+  'with stalled %s watchers and %i-byte values, a member stays within its memory limit and an active watcher misses nothing',
   async (_, bytes, transport) => {
     const { url, socket, pid } = await startLimited(transport);
     const watch = async (id: number) => {
@@ -113,7 +113,7 @@ const READ_CASES = TRANSPORTS.filter(({ api }) => /gRPC|gateway|v2/.test(api)).f
 );
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0).each(READ_CASES)(
-  '%s, %s: the member stays within its limit while 300 readers stall, and then serves the rest',
+  'a member stays within its memory limit while 300 readers stall, and serves those that resume (%s, %s)',
   async (_, name, read, transport) => {
     const { url, socket, pid } = await startLimited(transport);
     const value = 'v'.repeat(1000);

@@ -52,14 +52,14 @@ async function leaksOf(name: keyof typeof OPERATIONS, isPlanted = false): Promis
 }
 
 it.for(Object.keys(OPERATIONS) as (keyof typeof OPERATIONS)[])(
-  'nothing grows with %s',
+  'repeated operations leak no resources: %s',
   TIMEOUT,
   async (name) => {
     expect(await leaksOf(name)).toEqual([]);
   },
 );
 
-it('reports a planted leak of each resource, and names the operation', TIMEOUT, async () => {
+it('the leak detector reports a planted leak of each resource, and names the operation', TIMEOUT, async () => {
   const found = await leaksOf('accepted handshakes', true);
   for (const resource of Object.keys(NOISE)) {
     expect(found.join('\n')).toContain(`accepted handshakes: ${resource} of m0 +`);

@@ -17,7 +17,7 @@ function anonymousMib(pid: number): number {
 }
 
 it.runIf(process.platform === 'linux').for(['gRPC', 'JSON'])(
-  'a small watched store stays small while it is listed over %s',
+  'a member with few keys uses little memory while they are written, watched and listed over %s',
   async (protocol) => {
     const server = await testServer({ env: SHIPPED, flags: ['--unsafe-no-fsync'] });
     await server.start();

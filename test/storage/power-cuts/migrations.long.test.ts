@@ -36,7 +36,7 @@ async function writtenBy(command: readonly string[]) {
 
 onEachFileSystem(() => {
   it.each(['bc62f5b', '50064bc'])(
-    'survives a power cut while migrating a directory of %s',
+    'a member survives a power cut while migrating a data directory of release %s',
     async (commit) => {
       const { node, template, isWhole } = await writtenBy(
         program('etcd', await builtRelease(commit)),
@@ -59,7 +59,7 @@ onEachFileSystem(() => {
     },
   );
 
-  it("survives a power cut while taking over a directory of Go's etcd", async () => {
+  it("a member survives a power cut while taking over a directory of Go's etcd", async () => {
     const { node, template, isWhole } = await writtenBy(await goEtcd());
     const begun = 'taking over the data directory';
     await sweep({
@@ -78,7 +78,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it('survives a power cut during migrate --to-etcd', async () => {
+  it('a data directory survives a power cut during migrate --to-etcd', async () => {
     const { node, template, isWhole } = await writtenBy(program('etcd'));
     const command = [...program('etcdutl'), 'migrate', '--to-etcd', volume.dataDir];
     await sweep({

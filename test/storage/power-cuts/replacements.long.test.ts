@@ -57,7 +57,7 @@ function rebuild(node: Node, source: string, expected: unknown): Operation {
 }
 
 onEachFileSystem(() => {
-  it('survives a power cut during a snapshot install', async () => {
+  it('a member survives a power cut during a snapshot install', async () => {
     const { leader, follower, third } = await cluster(3, 'restored', PEERS);
     await follower.etcd.close();
     await fill(leader.etcd.client, 0);
@@ -83,7 +83,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it('survives a power cut during a repair from the WAL', async () => {
+  it('a member survives a power cut during a repair from the WAL', async () => {
     const { leader: node } = await cluster(1, 'new');
     const expected = await readAll(node.etcd.client);
     await node.etcd.close();
@@ -91,7 +91,7 @@ onEachFileSystem(() => {
     await sweep(rebuild(node, 'wal', expected));
   });
 
-  it('survives a power cut during a repair from a peer', async () => {
+  it('a member survives a power cut during a repair from a peer', async () => {
     const { leader, follower, third } = await cluster(3, 'restored', PEERS);
     const expected = await readAll(leader.etcd.client);
     await follower.etcd.close();
@@ -102,7 +102,7 @@ onEachFileSystem(() => {
     });
   });
 
-  it('survives a power cut while replacing a damaged value', async () => {
+  it('a member survives a power cut while replacing a damaged value', async () => {
     const { leader, follower, third } = await cluster(3, 'restored', PEERS);
     const expected = await readAll(leader.etcd.client);
     await follower.etcd.close();

@@ -8,7 +8,7 @@ onEachFileSystem(() => {
   it.each([
     ['sync b', 'sync /b'],
     ['unlink "$0/a"', 'unlink /a'],
-  ])('a cut at %s keeps what was synced and loses the rest', async (last, cut) => {
+  ])('a simulated power cut at the command "%s" keeps synced data and loses unsynced data', async (last, cut) => {
     const script = `cd "$0"; echo kept >a; sync a .; echo lost >b; exec ${last}`;
     const shell = volume.spawnToCut(['sh', '-c', script, volume.path], { from: '.' }, 3);
     expect((await shell.end()).signal).toBe('SIGKILL');
@@ -19,7 +19,7 @@ onEachFileSystem(() => {
   });
 
   // Both targets are mounts of this test, so a broken guard could harm nothing else.
-  it("refuses to cut the power of any file system but the test's own image", async () => {
+  it("the power-cut helper refuses to cut the power of any file system but the test's own image", async () => {
     const other = join(volume.path, 'other');
     await volume.run('mount', '--mkdir', '-t', 'tmpfs', 'none', other);
     for (const [setting, target, reason] of [

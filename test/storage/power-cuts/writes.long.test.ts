@@ -91,12 +91,12 @@ async function load({ rounds, bytes, flags = [], isNew = false, afterwards }: Lo
 }
 
 onEachFileSystem(() => {
-  it('survives a power cut during the first start', async () => {
+  it('a member survives a power cut during the first start', async () => {
     const commits = ['rename .*/CREATING', 'rename .*/wal'];
     await sweep({ ...(await load({ rounds: 1, isNew: true })), from: '.', commits });
   });
 
-  it('survives a power cut during the recovery from a kill', async () => {
+  it('a member survives a power cut during the recovery from a kill', async () => {
     const { leader: node } = await cluster(1, 'restored');
     await node.etcd.close();
     const first = volume.spawn([
@@ -126,12 +126,12 @@ onEachFileSystem(() => {
     });
   });
 
-  it('survives a power cut during writes and flushes', async () => {
+  it('a member survives a power cut during writes and flushes', async () => {
     const from = 'sync .*/large/';
     await sweep({ ...(await load({ rounds: 40 })), from, commits: [from] });
   });
 
-  it('survives a power cut during a defragmentation after a compaction', async () => {
+  it('a member survives a power cut during a defragmentation after a compaction', async () => {
     const writes = await load({
       rounds: 20,
       isNew: true,
@@ -145,13 +145,13 @@ onEachFileSystem(() => {
     await sweep({ ...writes, begun: 'defragment', from, needs: from, commits: ['unlink .*ldb'] });
   });
 
-  it('survives a power cut during the change to a new WAL segment', async () => {
+  it('a member survives a power cut during the change to a new WAL segment', async () => {
     const from = 'rename .*/0000000000000001-.*wal$';
     const writes = await load({ rounds: 19, bytes: 1_000_000 });
     await sweep({ ...writes, from, commits: [], until: 'sync .*/0000000000000001-' });
   });
 
-  it('loses data in a power cut with --unsafe-no-fsync', async () => {
+  it('a member loses data in a power cut with --unsafe-no-fsync', async () => {
     const writes = await load({ rounds: 40, flags: ['--unsafe-no-fsync'] });
     const operation = { ...writes, from: '.', commits: [] };
     await expect(attempt(operation, operation, 0)).rejects.toThrow(LOST);

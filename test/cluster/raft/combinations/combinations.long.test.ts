@@ -37,7 +37,7 @@ async function expectStuckUpstreamToo(cases: readonly Case[]): Promise<void> {
 
 type Members = Pick<Shape, 'members' | 'last'>;
 
-describe.each([false, true])('with refusals: %s, a working majority commits', LIMIT, (refuses) => {
+describe.each([false, true])('a connected, working majority commits despite faults (refused connections: %s)', LIMIT, (refuses) => {
   const stuckOf = (shape: Members) => stuck(casesOf({ ...shape, refuses, preVote: true }));
 
   it.each<Members>([
@@ -46,7 +46,7 @@ describe.each([false, true])('with refusals: %s, a working majority commits', LI
     { members: 3, last: 'learner' },
     { members: 3, last: 'recovering' },
     { members: 4, last: 'learner' },
-  ])('among %j', (shape) => {
+  ])('in the cluster configuration %j', (shape) => {
     expect(stuckOf(shape).map(nameOf)).toEqual([]);
   });
 
@@ -54,7 +54,7 @@ describe.each([false, true])('with refusals: %s, a working majority commits', LI
     { members: 5 },
     { members: 5, last: 'lagging' },
     { members: 5, last: 'recovering' },
-  ])('among %j, unless slow disks happen to split several votes in a row', (shape) => {
+  ])('in the cluster configuration %j, unless slow disks split several votes in a row', (shape) => {
     const late = stuckOf(shape);
     expect(late.length).toBeLessThan(SAMPLE / 200);
     for (const one of late) {
@@ -82,7 +82,7 @@ it.each<Shape>([
   { members: 3, preVote: true, refuses: true },
   { members: 3, preVote: true, last: 'lagging' },
   { members: 3, preVote: false, last: 'lagging' },
-])('%j recovers from every fault combination, whether short or long', LIMIT, (shape) => {
+])('a cluster configured as %j recovers from every combination of short or long faults', LIMIT, (shape) => {
   const cases = everyCase(shape).filter(({ healths, cuts }) => {
     const dead = healths.flatMap((health, i) => (health === 'dead' ? String(i + 1) : []));
     // A cut makes no difference to a dead member.

@@ -14,12 +14,12 @@ import { slowToRecover, stuck } from './limits.ts';
 
 const preVote = true;
 
-describe('a working majority commits', { timeout: 120_000 }, () => {
+describe('a connected, working majority commits entries', { timeout: 120_000 }, () => {
   it.each<[Shape, number]>([
     [{ members: 3, preVote }, 680],
     [{ members: 2, preVote }, 4],
     [{ members: 2, preVote: false }, 4],
-  ])('in every case of %j', (shape, count) => {
+  ])('under every fault combination in the cluster configuration %j', (shape, count) => {
     const cases = everyCase(shape).filter(hasWorkingMajority);
     expect(cases).toHaveLength(count);
     expect(stuck(cases).map(nameOf)).toEqual([]);
@@ -30,7 +30,7 @@ describe('a working majority commits', { timeout: 120_000 }, () => {
     { members: 3, preVote, refuses: true, last: 'recovering' },
     { members: 4, preVote, refuses: true, last: 'learner' },
     { members: 5, preVote, refuses: true },
-  ])('in a sample of %j', (shape) => {
+  ])('under sampled fault combinations in the cluster configuration %j', (shape) => {
     expect(stuck(sampledCases(shape, 40)).map(nameOf)).toEqual([]);
   });
 
@@ -47,7 +47,7 @@ it.each<[Case['healths']]>([
   [['healthy', 'hung', 'hung']],
   [['healthy', 'hung', 'dead']],
   [['hung', 'healthy']],
-])('%j cannot commit, and keeps its leader because no other leader could', (healths) => {
+])('a cluster without a working majority commits nothing and keeps its leader (members: %j)', (healths) => {
   const one = { members: healths.length, preVote, healths, cuts: [] };
   expect(stuck([one])).toEqual([one]);
   const group = new Group(one, 1);

@@ -9,9 +9,9 @@ import { Site } from './site.ts';
 const FORCE = '--force-new-cluster';
 const ALONE = 'is a cluster of its own';
 
-describe('the recovery from lost quorum', () => {
+describe('the advice to recover from a lost quorum', () => {
   it.each(['the state existing', '--ext-join', '--ext-join-may-found'])(
-    'is advised by all members, if two of three start empty with %s',
+    'is logged by all members if two of three start without data and with %s',
     async (way) => {
       const { site, a, b, c } = await running();
       await site.empty(b, c);
@@ -30,7 +30,7 @@ describe('the recovery from lost quorum', () => {
     },
   );
 
-  it('is not advised during an election, or by a member that has a leader', async () => {
+  it('is not logged during an election, or by a member that has a leader', async () => {
     const { site, a, b, c } = await running();
     await PROCEDURES['move the leader'](site, a);
     site.warnings.length = 0;
@@ -50,7 +50,7 @@ describe('the warning that a member is a cluster of its own', () => {
     await checkServing(site, site.members);
   }
 
-  it('is logged by members that ran alone and now list three members, until they join', async () => {
+  it('is logged by one-member clusters whose configuration lists three members, until they join up', async () => {
     const site = new Site(1);
     const three = site.machines.slice(0, 3);
     for (const machine of three) {
@@ -71,7 +71,7 @@ describe('the warning that a member is a cluster of its own', () => {
     expect(site.warnedOf(ALONE)).toHaveLength(0);
   });
 
-  it.each([bootstrapTogether, grow])('is absent as a cluster grows and shrinks', async (start) => {
+  it.each([bootstrapTogether, grow])('is not logged when a cluster shrinks to one member', async (start) => {
     const { site, a, b, c } = await running(start);
     await remove(site, a);
     await remove(site, b);
@@ -80,7 +80,7 @@ describe('the warning that a member is a cluster of its own', () => {
     expect(site.warnings.filter(({ text }) => text.includes(ALONE))).toHaveLength(0);
   });
 
-  it('is absent after a forced start', async () => {
+  it('is not logged after a start with --force-new-cluster', async () => {
     const { site, a } = await running();
     await PROCEDURES['recover from lost quorum'](site, a);
     expect(site.warnedOf(ALONE)).toHaveLength(0);

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest';
 import { FAULTS, interruptEachStep } from './bootstrap-agreement.ts';
 
-describe.each([1, 2, 3])('a bootstrap by %i', (size) => {
+describe.each([1, 2, 3])('bootstrapping with %i initial members', (size) => {
   // A lost disk is replaced only by a quorum of the others.
   const faults = FAULTS.filter((fault) => size > 2 || fault !== 'a lost disk');
 

@@ -33,7 +33,7 @@ it('two initial members form one cluster after a power loss at any step', async 
   expect(await interruptEachStep('a power loss', 2, 1)).toBeGreaterThan(30);
 });
 
-describe('no cluster is bootstrapped', () => {
+describe('no new cluster is bootstrapped', () => {
   it.each([
     ['lacks the setting', { extJoinMayFound: false }],
     ['has the state existing', { initialClusterState: 'existing' }],
@@ -62,7 +62,7 @@ describe('no cluster is bootstrapped', () => {
     expect([a.running, b.running, memberIds.size]).toEqual([null, null, 3]);
   });
 
-  it('by all initial members while a later member calls them', async () => {
+  it('if all initial members are wiped while a member that was added later dials them', async () => {
     const { site, clusterIds, a, b, c } = await running(1);
     await site.empty(a, b, c);
     await site.startInAnyOrder();
@@ -70,7 +70,7 @@ describe('no cluster is bootstrapped', () => {
     expect(clusterIds.size).toBe(1);
   });
 
-  it('by all initial members while an endpoint serves a cluster that has forgotten them', async () => {
+  it('if all initial members are wiped and a join endpoint serves a cluster that no longer lists them', async () => {
     const { site, clusterIds, a, b, c, added } = await running(1);
     await site.stop(...added);
     await site.empty(a, b, c);
@@ -84,7 +84,7 @@ describe('no cluster is bootstrapped', () => {
   });
 });
 
-it('an emptied initial member forms no quorum with one that has never seen it run', async () => {
+it('a wiped initial member forms no quorum with a peer that does not know that it has run before', async () => {
   const { site, a, b, c } = initialMembers(3);
   for (const machine of site.members) site.start(machine);
   expect(await site.until(WAIT_MS, () => a.running !== null)).toBe(true);
@@ -101,7 +101,7 @@ it('an emptied initial member forms no quorum with one that has never seen it ru
   await checkServing(site, site.members);
 });
 
-it('after the loss of all disks, a member on an old disk cannot vote in the new cluster', async () => {
+it('a member with a disk from the old cluster cannot vote after the cluster is bootstrapped again', async () => {
   const { site, clusterIds, a, b, c } = await running();
   await site.empty(a, b, c);
   site.acknowledged.clear();

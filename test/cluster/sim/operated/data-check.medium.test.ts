@@ -24,8 +24,8 @@ async function restoreApart(site: Site, writes: readonly number[]): Promise<void
   site.acknowledged.clear();
 }
 
-describe('the member from which a cluster grew loses its disk', () => {
-  it.each(Object.entries(STARTS))('and stops if it starts %s', async (_, start) => {
+describe("a cluster's first member, after losing its disk,", () => {
+  it.each(Object.entries(STARTS))('stops if it restarts %s', async (_, start) => {
     const { site, a, b, c } = await running(grow);
     const acknowledged = new Map(site.acknowledged);
     await site.empty(a);
@@ -38,7 +38,7 @@ describe('the member from which a cluster grew loses its disk', () => {
     expect(await site.until(10_000, () => a.running !== null)).toBe(false);
   });
 
-  it('and stops if it has been replaced under another ID before', async () => {
+  it('stops even if it had earlier rejoined under another ID', async () => {
     const { site, a } = await running(grow);
     await PROCEDURES['replace a member with --ext-join'](site, a);
     await checkServing(site, site.members);
@@ -49,7 +49,7 @@ describe('the member from which a cluster grew loses its disk', () => {
     expect(stopped(site)).toEqual([a.name]);
   });
 
-  it('and logs the conflict but keeps running if its only peer has no quorum', async () => {
+  it('logs the data conflict and keeps running if its only peer has no quorum', async () => {
     const { site, a, b } = await running(grow, 2);
     await site.empty(a);
     site.start(a);
@@ -67,7 +67,7 @@ it('a member with --force-new-cluster keeps serving beside the members that it r
   expect(stopped(site)).toEqual([]);
 });
 
-it('an emptied member of two recovers after the leader reveals that it lost entries', async () => {
+it('a wiped member of a two-member cluster recovers once it learns from the leader that it lost entries', async () => {
   const { site } = await running(bootstrapTogether, 2, { electionTimeout: 5000 });
   const [follower] = site.others(must(site.leader, 'there is a leader')) as [Machine];
   await MISTAKES['emptied, with the state existing'](site, follower);
@@ -76,8 +76,8 @@ it('an emptied member of two recovers after the leader reveals that it lost entr
   expect(site.complaints.map(({ text }) => text).join()).toContain('more was acknowledged');
 });
 
-describe('a member that is restored alone', () => {
-  it.each([false, true])('never serves, and keeps its data (writes: %s)', async (isBusy) => {
+describe('a member restored from a backup while its peers were not', () => {
+  it.each([false, true])('never serves, and keeps its data (concurrent writes: %s)', async (isBusy) => {
     const { site, a, b, c } = await running();
     await restoreAlone(site, a);
     site.isBusy = isBusy;
@@ -90,7 +90,7 @@ describe('a member that is restored alone', () => {
     expect(site.complaints.filter(({ machine }) => machine !== a)).toEqual([]);
   });
 
-  it('does not serve after a crash between its catch-up and the comparison', async () => {
+  it('does not serve after a power loss that interrupts the hash comparison with its peers', async () => {
     const { site, a, b } = await running();
     await restoreAlone(site, a);
     const asked = vi.spyOn(apiOf(site, b), 'hashKv');
@@ -120,7 +120,7 @@ describe('a member that is restored alone', () => {
     expect(await a.disk.list('data/set-aside-1/member')).toContain('diverged');
   });
 
-  it.each(['extSkipDataCheck', 'forceNewCluster'])('can be started with %s', async (setting) => {
+  it.each(['extSkipDataCheck', 'forceNewCluster'])('serves despite its different data if %s is set', async (setting) => {
     const { site, a } = await running();
     await restoreAlone(site, a);
     site.start(a);
@@ -131,7 +131,7 @@ describe('a member that is restored alone', () => {
     expect((await files(a)).includes('diverged')).toBe(setting === 'extSkipDataCheck');
   });
 
-  it('serves while it cannot be compared, and stops once it can', async () => {
+  it('serves while its hash requests fail, and stops once they reveal that its data differs', async () => {
     const { site, a, b, c } = await running();
     await restoreAlone(site, a);
     for (const peer of [b, c]) vi.spyOn(apiOf(site, peer), 'hashKv').mockRejectedValue(new Error());
@@ -147,7 +147,7 @@ describe('a member that is restored alone', () => {
 
 describe('members that are restored from different backups', () => {
   it.each([false, true])(
-    'all report the difference, and keep serving (writes: %s)',
+    'all report that their data differs, and keep serving (concurrent writes: %s)',
     async (isBusy) => {
       const { site } = await running();
       await restoreApart(site, [0, 1, 1]);
@@ -178,7 +178,7 @@ describe('members that are restored from different backups', () => {
   });
 });
 
-it('the directory of an earlier deployment does not take over, despite its higher term', async () => {
+it("a member with an earlier deployment's data directory stops, even though its term is higher", async () => {
   const { site, a, b, c } = await running();
   for (let i = 0; i < 5; i++) await STARTS['after an election'](site, []);
   await PROCEDURES['deploy again with the same settings'](site);
@@ -193,8 +193,8 @@ it('the directory of an earlier deployment does not take over, despite its highe
   await checkServing(site, [b, c]);
 });
 
-describe('an ordinary restart', () => {
-  it('serves before any hash, and is compared once', async () => {
+describe('a member that starts normally', () => {
+  it('serves before it requests any hash, and then compares its data with a peer only once', async () => {
     const { site, a, b, hasLogged } = await running();
     const asked = vi.spyOn(apiOf(site, b), 'hashKv');
     await PROCEDURES['restart one'](site, a);
@@ -226,7 +226,7 @@ describe('an ordinary restart', () => {
     checkNoAlarm(site);
   });
 
-  it('serves as a late initial member, although one peer hangs and the other must be asked again', async () => {
+  it("serves after a late first start, even if one peer's hash request hangs and the other's fails once", async () => {
     const site = new Site(1, LONG_LOG);
     site.members = site.machines.slice(0, 3);
     const [a, b, c] = site.members as [Machine, Machine, Machine];

@@ -71,7 +71,7 @@ describe('without a sign of divergence, no Go member is asked for a hash', () =>
     checkNoAlarm(site);
   });
 
-  it('after an election, or when the store has become small', async () => {
+  it('after a later election, or when a large store has become small', async () => {
     const { site, a, hashes } = await besideGo();
     await PROCEDURES['restart one'](site, a);
     await site.until(20_000);
@@ -81,7 +81,7 @@ describe('without a sign of divergence, no Go member is asked for a hash', () =>
     expect(hashes).toEqual([]);
   });
 
-  it('in a crash loop', async () => {
+  it('by a member that crashes and restarts repeatedly', async () => {
     const { site, a, hashes } = await besideGo();
     for (const upMs of [100, 700, 1500, 4000, 8000]) {
       await site.until(3000 + upMs);
@@ -111,7 +111,7 @@ describe('without a sign of divergence, no Go member is asked for a hash', () =>
   });
 });
 
-it('a small store is compared with every Go member', async () => {
+it('a member with a small store compares its hash with every Go member', async () => {
   const { site, a, b, c, hasLogged, hashes } = await besideGo();
   Object.assign(limits, REAL_LIMITS);
   await PROCEDURES['restart one'](site, a);
@@ -120,7 +120,7 @@ it('a small store is compared with every Go member', async () => {
   expect([hashes.length, hasLogged(CONFIRMED), hasLogged(SKIPPED)]).toEqual([2, true, false]);
 });
 
-it('a large store is still compared with the members that run etcd-node', async () => {
+it('a member with a large store compares its hash with the peers that run etcd-node', async () => {
   const { site, a, b, hasLogged } = await running();
   Object.assign(limits, { quickHashRowsMax: 10 });
   const hashes = disguiseAsGo(site, [b]);
@@ -129,7 +129,7 @@ it('a large store is still compared with the members that run etcd-node', async 
   expect([hashes, hasLogged(CONFIRMED)]).toEqual([[], true]);
 });
 
-describe('when the data may have diverged', () => {
+describe('when a large store may differ from those of Go peers', () => {
   /** `a` is an initial member that has not started yet. */
   async function lateInitialMember(size: number) {
     const withoutFirst = async (site: Site): Promise<void> => {
@@ -143,7 +143,7 @@ describe('when the data may have diverged', () => {
     return besideGo(size, {}, withoutFirst);
   }
 
-  it.each([3, 5])('only followers are asked, until a quorum of %d agrees', async (size) => {
+  it.each([3, 5])('in a cluster of %d, only followers are asked for a hash, until a quorum agrees', async (size) => {
     const { site, a, b, hasLogged, hashes } = await lateInitialMember(size);
     site.start(a);
     await whenServing(site);
@@ -154,7 +154,7 @@ describe('when the data may have diverged', () => {
     for (const gap of gapsOf(hashes)) expect(gap).toBeGreaterThan(2 * HASH_MS);
   });
 
-  it('the leader is asked if the follower is down', async () => {
+  it('the leader is asked for a hash if the follower is down', async () => {
     const { site, a, b, c, hasLogged, hashes } = await lateInitialMember(3);
     await site.stop(c);
     site.start(a);
@@ -179,7 +179,7 @@ describe('when the data may have diverged', () => {
   });
 
   it.each([false, true])(
-    'a member that is restored alone never serves (writes: %s)',
+    'a member that alone was restored from a backup never serves (concurrent writes: %s)',
     async (isBusy) => {
       const { site, a, hashes } = await besideGo();
       await restoreAlone(site, a);
@@ -193,7 +193,7 @@ describe('when the data may have diverged', () => {
     },
   );
 
-  it('a member that is restored alone stops once the second peer responds, however late', async () => {
+  it('a member that alone was restored from a backup stops once both peers send a hash, however late', async () => {
     const { site, a, b, c } = await besideGo();
     await restoreAlone(site, a);
     const silent = vi.spyOn(apiOf(site, c), 'version').mockImplementation(() => '');
@@ -205,7 +205,7 @@ describe('when the data may have diverged', () => {
     expect(stopped(site)).toEqual([a.name]);
   });
 
-  it("the directory of an earlier deployment is found if its log is longer than the leader's", async () => {
+  it("a member with an earlier deployment's data stops if its log is longer than the leader's", async () => {
     const { site, a, b, c } = await running();
     await site.write(b, 100);
     await PROCEDURES['deploy again with the same settings'](site);
@@ -219,7 +219,7 @@ describe('when the data may have diverged', () => {
     expect(stopped(site)).toEqual([a.name]);
   });
 
-  it('the directory of an earlier deployment is found, since it contradicts the leader', async () => {
+  it("a member with an earlier deployment's data stops if its log contradicts the leader's", async () => {
     const { site, a, b, c } = await running();
     for (let i = 0; i < 5; i++) await STARTS['after an election'](site, []);
     await PROCEDURES['deploy again with the same settings'](site);

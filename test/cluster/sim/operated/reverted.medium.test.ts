@@ -68,7 +68,7 @@ describe.each([false, true])(
   'the cluster serves or logs how to recover (--ext-join: %s)',
   (joins) => {
     it.each(SETS.filter(({ size }) => !joins || size === 3))(
-      'after a revert of $leaders leader and $followers followers of $size members',
+      'after the disks of $leaders leader and $followers followers of $size members are rolled back',
       async ({ size, leaders, followers }) => {
         const site = new Site(100 * SEED + 2 * followers + leaders);
         site.mayBootstrap = joins;
@@ -99,7 +99,7 @@ describe.each([false, true])(
   },
 );
 
-describe('a reverted follower', () => {
+describe('a follower whose disk was rolled back', () => {
   it.each([
     ['responds', 300],
     ['hangs', 1300],
@@ -132,7 +132,7 @@ describe('a reverted follower', () => {
   });
 });
 
-describe('the intact member beside a reverted majority that has elected a leader', () => {
+describe('when a majority with rolled-back disks elects a leader, the intact member', () => {
   async function outvoted(writes: number, laterWrites: number) {
     const { site, a, b, c } = await running();
     await PROCEDURES['move the leader'](site, a);
@@ -148,20 +148,20 @@ describe('the intact member beside a reverted majority that has elected a leader
     return { site, c };
   }
 
-  it.each([0, 40])('stops and keeps its data, after %d writes without it', async (laterWrites) => {
+  it.each([0, 40])('stops and keeps its data if the majority has made %d further writes', async (laterWrites) => {
     const { site, c } = await outvoted(20, laterWrites);
     expect(stopped(site)).toEqual([c.name]);
     expect(await files(c)).toEqual(expect.arrayContaining(['diverged', 'snap', 'wal']));
   });
 
-  it('advises its replacement if only the logs differ, and not the keys', async () => {
+  it('keeps running and logs advice to replace it if its log differs but its keys match', async () => {
     const { site, c } = await outvoted(0, 0);
     expect(stopped(site)).toEqual([]);
     expect(site.warnedOf(REPLACE).map(({ name }) => name)).toEqual([c.name]);
   });
 });
 
-describe('a follower that has forgotten nothing keeps running', () => {
+describe('a follower that has lost no entries keeps running', () => {
   it('if it is suspended until it needs a snapshot', async () => {
     const shortLog = { snapshotCount: 10, snapshotCatchupEntries: 5 };
     const { site } = await running(bootstrapTogether, 3, shortLog);
@@ -182,7 +182,7 @@ describe('a follower that has forgotten nothing keeps running', () => {
     [5, 0],
     [50, 1],
   ])(
-    'if an old append arrives %d times, and compares its keys %d times',
+    'if a stale append message arrives %d times, which triggers %d hash comparisons',
     async (copies, hashes) => {
       const { site } = await running();
       const leader = leaderOf(site);

@@ -30,7 +30,7 @@ function neighbour(site: Site, peerUrls: readonly string[]) {
 
 const elsewhere = (n: number): string => `http://10.0.1.${n}:2380`;
 
-describe("an initial member that another cluster's quorum dials as its member of that name", () => {
+describe("an initial member, when another cluster's quorum dials it for a member of the same name,", () => {
   async function dialed(urlOf: (machine: Machine) => string) {
     const { site, a } = await running((empty, size) => {
       empty.mayBootstrap = true;
@@ -46,20 +46,20 @@ describe("an initial member that another cluster's quorum dials as its member of
     return { site, a };
   }
 
-  it('only warns if that member has another peer URL', async () => {
+  it('warns and keeps serving if the two members have different peer URLs', async () => {
     const { site } = await dialed(({ number }) => elsewhere(number));
     checkNoAlarm(site);
     expect(site.warnedOf('members of another cluster')).toHaveLength(1);
     await checkServing(site, site.members);
   });
 
-  it('keeps serving if all peer URLs are the same, as short names are in two namespaces', async () => {
+  it('keeps serving if both clusters have identical peer URLs, as in two namespaces', async () => {
     const { site } = await dialed(({ peerUrl }) => peerUrl);
     checkNoAlarm(site);
     await checkServing(site, site.members);
   });
 
-  it('stops if that member has its peer URL, until the marker file is deleted', async () => {
+  it('stops if the two members share a peer URL, and serves once member/disputed is deleted', async () => {
     const { site, a } = await dialed((one) =>
       one.number > 1 ? elsewhere(one.number) : one.peerUrl,
     );
@@ -74,7 +74,7 @@ describe("an initial member that another cluster's quorum dials as its member of
   });
 });
 
-it('a member with other data stops again if its marker file is deleted', async () => {
+it("a member whose data differs from its peers' stops again if member/diverged is deleted", async () => {
   const { site, a } = await running();
   await restoreAlone(site, a);
   site.start(a);
@@ -86,7 +86,7 @@ it('a member with other data stops again if its marker file is deleted', async (
   expect(await files(a)).toContain('diverged');
 });
 
-it('a new member starts although a member of that name has run in another cluster', async () => {
+it('a new member starts even if a member of the same name has run in another cluster', async () => {
   const { site, a, b, c } = await running(async (empty) => {
     empty.members = empty.machines.slice(0, 3);
     for (const machine of empty.members) empty.configure(machine, 'new');
@@ -102,7 +102,7 @@ it('a new member starts although a member of that name has run in another cluste
   checkNoAlarm(site);
 });
 
-it('the member from which a cluster grew follows another leader after a power loss', async () => {
+it("a cluster's first member raises no false alarm when it restarts as a follower after a power loss", async () => {
   const { site, a, b } = await running(grow);
   await PROCEDURES['move the leader'](site, b);
   a.losePower();
@@ -110,7 +110,7 @@ it('the member from which a cluster grew follows another leader after a power lo
   checkNoAlarm(site);
 });
 
-it('the successor at the address of a removed member keeps running', async () => {
+it("a new member that reuses a removed member's address keeps running", async () => {
   const { site, a } = await running();
   await PROCEDURES['replace a member by hand'](site, a);
   const { proc } = a;
@@ -150,7 +150,7 @@ describe('after a heartbeat from a copy of the cluster, with the same IDs and a 
     await checkServing(site, site.members);
   });
 
-  it('a sole voter stops, and serves once the marker file is deleted', async () => {
+  it('a sole voter stops, and serves again once member/diverged is deleted', async () => {
     const { site, a } = await running(bootstrapTogether, 1);
     await hear(site, a, 2n as MemberId);
     expect(await files(a)).toContain('diverged');
