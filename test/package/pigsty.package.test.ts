@@ -105,7 +105,7 @@ step('1: the package keeps the owners and modes of existing directories', async 
   expect(await one.sh(`stat -c '%a %U:%G' /etc/etcd /var/lib/etcd /data/etcd`)).toBe(modes);
 });
 
-step('7, 9: waits for the others, and is ready with a quorum', async () => {
+step('7, 9: a member waits for its peers, and becomes ready once it has a quorum', async () => {
   await one.sh('touch /tmp/before');
   await one.sh('systemctl start --no-block etcd');
   await one.logged('now serving peer/client/metrics');
@@ -114,7 +114,7 @@ step('7, 9: waits for the others, and is ready with a quorum', async () => {
   await Promise.all([one, two].map(start));
 });
 
-step('2, 4, 10: runs as one process of user etcd that writes only to its directories', async () => {
+step('2, 4, 10: a member runs as one process of user etcd that writes only to its directories', async () => {
   const pid = await one.property('MainPID');
   expect((await one.sh(`cat /proc/${pid}/cmdline`)).split('\0').slice(-3, -1)).toEqual([
     '--config-file',
@@ -134,7 +134,7 @@ step('2, 4, 10: runs as one process of user etcd that writes only to its directo
   );
 });
 
-step('3, 24, 25: reads the configuration file, and logs its settings in JSON lines', async () => {
+step('3, 24, 25: a member reads the configuration file, and logs its settings in JSON lines', async () => {
   const log = await one.journal();
   const lines = log.trimEnd().split('\n');
   const records = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
@@ -158,7 +158,7 @@ step('3, 24, 25: reads the configuration file, and logs its settings in JSON lin
   expect(records.filter(({ level }) => level === 'error')).toEqual([]);
 });
 
-step('5: serves gRPC and HTTP on the same ports, over TLS with ALPN', async () => {
+step('5: a member serves gRPC and HTTP on the same ports, over TLS with ALPN', async () => {
   const { ip } = one;
   for (const host of [ip, '127.0.0.1']) {
     for (const protocol of ['h2', 'http/1.1']) {
@@ -177,7 +177,7 @@ step('5: serves gRPC and HTTP on the same ports, over TLS with ALPN', async () =
 });
 
 step(
-  '6, 11: requires a certificate from its CA on both ports, and serves after rejections',
+  '6, 11: a member requires a certificate from its CA on both ports, and serves after rejections',
   async () => {
     const { ip } = one;
     const other = await Authority.create(join(folder, 'other'), 'other-ca');
@@ -206,7 +206,7 @@ step(
   },
 );
 
-step('8: has the ids that etcd derives from addresses and token', async () => {
+step('8: a member has the ids that etcd derives from addresses and token', async () => {
   const ids = [one, two].map(({ ip }) => sha(Buffer.from(`https://${ip}:2380etcd`)));
   const cluster = sha(Buffer.concat([...ids].sort(Buffer.compare)));
   const list = await machineMembers();
@@ -217,7 +217,7 @@ step('8: has the ids that etcd derives from addresses and token', async () => {
   expect(list.clusterId).toBe(cluster.readBigUInt64BE().toString());
 });
 
-step('12, 13: reports the auth status, and enables auth once root exists', async () => {
+step('12, 13: a member reports the auth status, and enables auth once root exists', async () => {
   const status = () => one.sh(asOperator('etcdctl auth status', null));
   expect(await status()).toMatch(/^Authentication Status: false$/m);
   const steps = `etcdctl auth enable 2>&1 || true
@@ -230,7 +230,7 @@ step('12, 13: reports the auth status, and enables auth once root exists', async
   expect(await operate('etcdctl user get root')).toMatch(/^Roles: root$/m);
 });
 
-step('14: rejects requests without a user or with a wrong password', async () => {
+step('14: a member rejects requests without a user or with a wrong password', async () => {
   for (const command of ['member list', 'get a', 'put a b']) {
     const answer = await operate(`etcdctl ${command} 2>&1 || true`, one, null);
     expect(answer).toContain('etcdserver: user name is empty');
@@ -240,7 +240,7 @@ step('14: rejects requests without a user or with a wrong password', async () =>
   expect(await operate('etcdctl role list && etcdctl user list')).toBe('root\nroot');
 });
 
-step('20: limits the user of a PostgreSQL cluster to its prefix', async () => {
+step('20: a member limits the user of a PostgreSQL cluster to its prefix', async () => {
   await operate(`
     etcdctl role add pg-test
     etcdctl role grant-permission pg-test --prefix=true readwrite /pg/pg-test/
@@ -255,7 +255,7 @@ step('20: limits the user of a PostgreSQL cluster to its prefix', async () => {
   expect(await operate('etcdctl del /pg/pg-test/ --prefix=true')).toBe('2');
 });
 
-step('21: serves Patroni’s requests over the JSON gateway', async () => {
+step('21: a member serves Patroni’s requests over the JSON gateway', async () => {
   const login = { name: 'pg-test', password: 'DBUser.Patroni' };
   const { token } = await post('/v3/auth/authenticate', login);
   const header = `-H 'authorization: ${String(token)}'`;
@@ -289,7 +289,7 @@ step('21: serves Patroni’s requests over the JSON gateway', async () => {
   });
 });
 
-step('22: delivers an event to a gRPC watch, which stays open for the later steps', async () => {
+step('22: a member delivers an event to a gRPC watch', async () => {
   const script = asOperator(
     'exec etcdctl --keepalive-time=10s watch /pg/pg-test/leader',
     'pg-test:DBUser.Patroni',
@@ -303,7 +303,7 @@ step('22: delivers an event to a gRPC watch, which stays open for the later step
 });
 
 step(
-  '15, 16: adds a third member',
+  '15, 16: a third member can be added to the running cluster',
   async () => {
     const hosts = [one, two, three];
     const initialCluster = hosts.map(({ name, ip }) => `${name}=https://${ip}:2380`).join(',');
@@ -323,7 +323,7 @@ step(
   PREPARE_MS_MAX,
 );
 
-step('23: serves the metrics for dashboards and alerts within the scrape timeout', async () => {
+step('23: a member serves the metrics for dashboards and alerts within the scrape timeout', async () => {
   const text = await curl(`-m 8 https://${one.ip}:2379/metrics`);
   const names = new Set(text.split('\n').map((line) => /^[a-z_]+/.exec(line)?.[0] ?? ''));
   for (const name of METRICS) expect(names).toContain(name);
@@ -332,7 +332,7 @@ step('23: serves the metrics for dashboards and alerts within the scrape timeout
 });
 
 step(
-  '17, 18: transfers leadership on stop, and ignores a changed initial-cluster on restart',
+  '17, 18: a member transfers leadership on stop, and ignores a changed initial-cluster on restart',
   async () => {
     const hosts = [one, two, three];
     const leads = async (host: Host): Promise<boolean> =>
@@ -356,7 +356,7 @@ step(
   },
 );
 
-step('19: exits with 0 after it has removed itself', async () => {
+step('19: a member exits with 0 after it has removed itself', async () => {
   const { members } = await machineMembers();
   const id = BigInt(members.find(({ name }) => name === 'etcd-3')?.ID ?? 0).toString(16);
   // The playbook takes any answer; the cluster refuses until it has been whole for some seconds.
@@ -370,7 +370,7 @@ step('19: exits with 0 after it has removed itself', async () => {
   expect(left.sort()).toEqual(['etcd-1', 'etcd-2']);
 });
 
-step('22, at the end: the watch has received every event', async () => {
+step('22, at the end: a gRPC watch that stayed open through membership changes receives every new event', async () => {
   const program = watch;
   if (program === null) throw new Error('the stream was not begun');
   for (let i = 0; i < COUNTED; i++) await operate(`etcdctl put /pg/pg-test/leader pg-test-${i}`);
@@ -381,7 +381,7 @@ step('22, at the end: the watch has received every event', async () => {
   expect(program.log).toBe('');
 });
 
-step('26: exits with 1 when it cannot start', async () => {
+step('26: a member exits with 1 when it cannot start', async () => {
   await three.sh('mv /etc/etcd/server.key /tmp/kept.key');
   await expect(start(three)).rejects.toThrow('exited with error code');
   expect(await three.ending()).toBe('exited 1');
