@@ -1,6 +1,6 @@
 /**
- * A simple token is 16 random letters from the proposer, a dot, and an index that follows from its
- * Authenticate entry, so every member derives the same token. Tokens are kept only in memory.
+ * A simple token is 16 random letters from the proposer, a dot, and a log index derived from the
+ * Authenticate entry, so every member computes the same token. Tokens are kept only in memory.
  *
  * As in etcd, using a token on a member restarts its TTL on that member.
  * Invariant: the map is ordered by deadline, because a token moves to the end whenever its deadline

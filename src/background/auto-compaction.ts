@@ -174,7 +174,7 @@ class Compactions implements AutoCompaction {
     try {
       await this.#compact(target);
     } finally {
-      // etcd: the next step is an interval away from the end of the compaction.
+      // etcd: the next check is due one full interval after the compaction ends.
       this.#isCompacting = false;
       this.#dueMs = this.#deps.monotonic() + this.#schedule.intervalMs;
       this.#schedule.record(revision());

@@ -13,7 +13,10 @@ const OWNER_ONLY = 0o600;
 const SHA_256_BYTES = 32;
 /** Reads are small, because an in-memory member blocks while a chunk is hashed and parsed. */
 const READ_BYTES = 32 * 1024;
-/** The backup is synced in small parts, because a WAL sync on the same device waits for each. */
+/**
+ * The backup is synced after this many bytes, because a large sync would delay WAL syncs on the
+ * same device.
+ */
 const SYNC_BYTES = 128 * 1024;
 /** The space to leave free on the member's file system. A member exits if a WAL write fails. */
 const RESERVED_BYTES = 256 * 1024 * 1024;

@@ -20,7 +20,10 @@ export interface BackupJobs {
   isIntact(path: string): Promise<boolean>;
 }
 
-/** A job for the child process: write a backup of `source`, or without it, only verify `path`. */
+/**
+ * A job for the child process: back up `source` to `path`. If there is no `source`, the child only
+ * verifies the file at `path`.
+ */
 export interface Job {
   readonly path: string;
   readonly source?: { readonly files: ViewFiles; readonly ownDirs: readonly string[] };
@@ -99,7 +102,7 @@ function lowerPriority(pid: number): void {
   }
 }
 
-/** The child's side of `inChildProcess`. */
+/** Runs a job that `inChildProcess` sent. It is called in the child process. */
 export async function runJob({ path, source }: Job): Promise<JobResult> {
   const pace = pacer(new AbortController().signal);
   if (source === undefined) return isIntactBackup(path, pace);

@@ -82,7 +82,10 @@ export class Backups {
     waited.abort();
   }
 
-  /** Moves the last-success metric back with the wall clock, to keep the backup's age correct. */
+  /**
+   * If the wall clock is set back, shifts the last-success timestamp too, so that the backup's age
+   * in the metrics stays correct.
+   */
   #followClock(): void {
     if (this.#succeededMs === null) return;
     const { clock, metrics } = this.#options;
@@ -108,8 +111,8 @@ export class Backups {
   }
 
   /**
-   * Schedules the next backup from the time of the newest file, if that is intact, so that a
-   * restart neither delays a backup nor causes an extra one.
+   * Schedules the next backup relative to the newest backup file, if that file is intact. A restart
+   * then neither delays a backup nor causes an extra one.
    */
   async #resume(nowMs: number): Promise<BackupDirectory> {
     const { config, clock, disk, replica, metrics } = this.#options;
@@ -130,7 +133,8 @@ export class Backups {
     const { config, clock, log, replica, metrics } = this.#options;
     const beganMs = clock.monotonic();
     const { path, takenMs } = await directory.add(clock.now(), async (part) => {
-      // Stale data, from a member that is cut off, must not replace good backups.
+      // Confirm that the data is current, so that a partitioned member does not replace good
+      // backups with stale ones.
       await replica.readBarrier().catch((cause: Error) => {
         throw new Error(`cannot confirm that the member is current: ${cause.message}`, { cause });
       });
@@ -170,8 +174,9 @@ export class Backups {
 }
 
 /**
- * A random ID that lives as long as the data directory. The member ID is not enough: clusters with
- * the same peer URLs share it, and a member that restarts empty would rotate out its good backups.
+ * Returns the random ID that marks this data directory's backups, creating it on first use. The
+ * member ID is not enough: clusters with the same peer URLs share member IDs, and a member that
+ * restarts empty would rotate out its good backups.
  */
 async function backupId(disk: Disk, memberDir: string): Promise<string> {
   for (const name of await disk.list(memberDir)) {

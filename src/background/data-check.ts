@@ -50,18 +50,21 @@ const PAUSE_MS_MAX = 60_000;
  */
 const STUCK_MS = 3000;
 const PROBE_TIMEOUT_MS_MIN = 2000;
-/** After this many inconclusive rounds, the member logs a warning and stops holding clients. */
+/** After this many inconclusive rounds, the member warns and stops making clients wait. */
 const PATIENT_ROUNDS = 5;
 /**
- * Limit: the most hashes that one run requests from a Go peer with a large store, which each hash
- * stalls. The limit for verifying a difference is higher, so that a peer that was down at first can
- * still complete a quorum that disagrees with this member.
+ * Limit: how often one run may stall a Go peer by asking it to hash a large store. Verifying a
+ * difference gets more attempts than searching for one, so that a peer that was down at first can
+ * still join a quorum that disagrees with this member.
  */
 const STALLS_MAX = { search: 5, verify: 10 };
 
 export class DataCheck {
   readonly #deps: DataCheckDeps & ComparisonDeps;
-  /** Each peer's latest result; `null` if still due. Peers that joined later have no entry. */
+  /**
+   * Each peer's latest comparison result, or `null` if its comparison is still due. Peers that
+   * joined later have no entry.
+   */
   readonly #findings = new Map<MemberId, Finding | null>();
   /** The peers whose response is outstanding. They are not asked again meanwhile. */
   readonly #asked = new Set<MemberId>();
@@ -197,8 +200,9 @@ export class DataCheck {
   }
 
   /**
-   * Whether this member doubts its data enough to stall a large Go peer with a hash request.
-   * Uncompared data counts only after the catch-up, because no hash can confirm it earlier.
+   * Whether this member doubts its data enough to request a hash from a Go peer with a large store,
+   * which stalls that peer. Data that has not been compared yet is a reason only once the member
+   * has caught up, because no hash can confirm the data earlier.
    */
   get #hasReason(): boolean {
     const { isContradicted, isUncompared } = this.#deps.replica.walGuard;

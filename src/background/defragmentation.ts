@@ -8,7 +8,7 @@ import type { Engine } from '../base/ports.ts';
 import type { ReplicaReads } from '../replica/roles.ts';
 import type { DatabaseSize } from './space.ts';
 
-/** `dbSize` and `dbSizeInUse` of one moment, in bytes. */
+/** The backend's `dbSize` and `dbSizeInUse` in bytes, measured together. */
 interface Sizes {
   readonly total: number;
   readonly inUse: number;

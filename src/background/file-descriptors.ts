@@ -1,4 +1,4 @@
-/** etcd's warning before a member runs out of file descriptors. */
+/** Logs etcd's warning when the process is close to its file descriptor limit. */
 
 import type { Log } from '../log/log.ts';
 

@@ -1,5 +1,5 @@
 /**
- * A member's periodic background checks: the cluster version, downgrades, corruption across
+ * Runs a member's periodic background checks of the cluster version, downgrades, corruption across
  * members, the peers' permission rules, and file descriptors.
  */
 

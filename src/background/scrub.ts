@@ -43,8 +43,8 @@ export function createScrub(options: ScrubOptions): Periodic {
         await scrubWal(options, retired, pace);
         metrics.lastScrub.set(clock.now() / 1000);
       } catch (error) {
-        // Ignore damage, which the engine reports itself, and a proposal that failed, for example
-        // without a quorum, which the next scrub retries.
+        // Two errors need no handling here. The engine reports corruption itself, and the next
+        // scrub retries a proposal that failed, for example for lack of a quorum.
         if (!isCorrupt(error) && !(error instanceof EtcdError)) throw error;
       }
     },

@@ -61,14 +61,17 @@ const HEAP_BASELINE_BYTES = 96 * 1024 * 1024;
  */
 const HEAP_FRACTION = 0.4;
 /**
- * The higher fraction allowed when most keys are deleted. Removing them takes a compaction past
- * their tombstones, which requires one more write.
+ * Replaces `HEAP_FRACTION` when most keys are deleted. The limit is higher to allow one more write,
+ * without which no compaction could pass the tombstones and free the keys' memory.
  */
 const HEAP_FRACTION_MOSTLY_DELETED = 0.7;
 
-/** Bytes outside the heap for each key, without its text, and each older revision (`leaf.ts`). */
+/**
+ * The index's off-heap bytes per key (excluding the key itself) and per older revision. See
+ * `leaf.ts` for the layout.
+ */
 const INDEX_BYTES = { key: 52, revision: 16 } as const;
-/** The index's blocks are up to a third empty (`arena.ts`). */
+/** Allows for unused space: the index's memory blocks are up to a third empty (`arena.ts`). */
 const INDEX_OVERHEAD = 1.5;
 /** The baseline memory use under write load: Node, the smallest caches and uncollected buffers. */
 const CONTAINER_BASELINE_BYTES = 128 * 1024 * 1024;

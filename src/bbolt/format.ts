@@ -30,7 +30,7 @@ const PAGE_BYTES_MIN = 1024;
 const PAGE_BYTES_MAX = 65_536;
 const TWO_32 = 0x1_0000_0000;
 
-/** A bbolt file is malformed. `page` is the invalid page, or null if the error is not in one. */
+/** A bbolt file is malformed. `page` is the invalid page, or null if no single page is at fault. */
 export class BboltError extends Error {
   override readonly name = 'BboltError';
   readonly page: number | null;

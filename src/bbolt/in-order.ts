@@ -25,7 +25,10 @@ import { PAGE_BYTES, TXID } from './writer.ts';
 
 const HEAD_PAGES = FIRST_PAGE + 1;
 
-/** A stream (`all`) and its first bytes (`head`): `HEAD_PAGES` or more, unless it is shorter. */
+/**
+ * A whole stream (`all`) and its first bytes (`head`). `head` has at least `HEAD_PAGES` pages,
+ * unless the stream is shorter.
+ */
 interface PeekedStream {
   readonly head: Buffer;
   readonly all: AsyncIterable<Uint8Array>;
@@ -181,7 +184,10 @@ class Pages {
     return this.take(1 + head.overflow, 1);
   }
 
-  /** Returns `pages` pages, of which the first `before` are already in the buffer. */
+  /**
+   * Reads until the buffer holds `pages` pages, and returns them. `before` is the number of pages
+   * that the buffer already holds.
+   */
   async take(pages: number, before = 0): Promise<Buffer> {
     const length = pages * PAGE_BYTES;
     let filled = before * PAGE_BYTES;

@@ -30,7 +30,7 @@ export interface BboltSource {
 
 export interface BboltBucket {
   readonly name: string;
-  /** The number of its root page, or the page's bytes for an inline bucket. */
+  /** The bucket's root page number, or the page's bytes for an inline bucket. */
   readonly root: number | Uint8Array;
 }
 
@@ -70,7 +70,8 @@ export class BboltReader {
       if (meta !== null) metas.push(meta);
     };
     await take(0);
-    // The second meta page is one page in. If the first is damaged, try every page size.
+    // The second meta page's offset is the page size. If the first meta page is damaged, that size
+    // is unknown, so try every valid size.
     const [first] = metas;
     const offsets = first === undefined ? pageSizes() : [first.pageBytes];
     for (const offset of offsets) await take(offset);

@@ -36,11 +36,14 @@ import {
 } from './format.ts';
 
 export const PAGE_BYTES = 4096;
-/** Bytes after which a branch page takes no more children. */
+/** The size in bytes at which a branch page is full. */
 const BRANCH_BYTES = Math.floor(PAGE_BYTES * 0.9);
 /** Target size of a leaf. The item that crosses it is still included. */
 const LEAF_BYTES = 32 * PAGE_BYTES;
-/** Transaction ID of the first meta page; the second has one less. Later writes raise it. */
+/**
+ * The transaction ID of the first meta page. The second meta page gets `TXID - 1`, and any later
+ * write by bbolt uses a higher ID.
+ */
 export const TXID = 2;
 
 export interface BboltTotals {

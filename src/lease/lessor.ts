@@ -41,8 +41,8 @@ export interface LeaseView {
    */
   readonly remainingTtl: number;
   /**
-   * The remaining TTL of the checkpoint that this member last proposed, or null once that is
-   * applied. A TTL of 0 proposes to clear the checkpoint.
+   * The remaining TTL in the lease checkpoint that this member last proposed, or null once that
+   * proposal is applied. A proposal with TTL 0 clears the checkpoint.
    */
   readonly proposedTtl: number | null;
   readonly keys: ReadonlySet<Key>;
@@ -68,7 +68,10 @@ interface Waiter {
 }
 
 interface Lease extends LeaseView {
-  /** The TTL as requested. The row stores it so as not to depend on this member's minimum TTL. */
+  /**
+   * The requested TTL, before this member's minimum is applied. The lease's row stores this value,
+   * so that the row is the same on every member.
+   */
   readonly storedTtl: number;
   remainingTtl: number;
   proposedTtl: number | null;
@@ -81,7 +84,7 @@ interface Lease extends LeaseView {
 
 const NO_WAITERS: readonly Waiter[] = [];
 const FOREVER = Number.POSITIVE_INFINITY;
-/** The expiry heap is rebuilt once it has this many entries more than twice the lease count. */
+/** The expiry heap is rebuilt once its size exceeds twice the lease count plus this margin. */
 const STALE_ENTRIES_MAX = 1024;
 
 export class Lessor {
@@ -194,7 +197,10 @@ export class Lessor {
     return leases.map(({ id }) => id);
   }
 
-  /** Attaches a key, or returns false if the lease is missing. Detaching is up to the caller. */
+  /**
+   * Attaches a key to a lease, or returns false if the lease is missing. The caller must detach the
+   * key from its previous lease.
+   */
   attach(id: LeaseId, key: Key): boolean {
     const lease = this.#leases.get(id);
     lease?.keys.add(key);
@@ -218,7 +224,7 @@ export class Lessor {
     return { case: 'renewed', ttlSeconds: lease.ttlSeconds };
   }
 
-  /** Extends a live lease whose renewal has arrived, but cannot be confirmed yet. */
+  /** Extends an unexpired lease when a renewal arrives, before the renewal can be confirmed. */
   extend(id: LeaseId, nowMs: number): void {
     const lease = this.#leases.get(id);
     if (lease !== undefined && nowMs < lease.expiryMs) extend(lease, nowMs);

@@ -23,7 +23,10 @@ interface CompactionJob {
   readonly revision: Revision;
   /** The previous compact revision; -1 if none. */
   readonly previous: Revision;
-  /** True if the job was interrupted. The index may then no longer list all the rows to delete. */
+  /**
+   * Whether the job is being rerun after an interruption. If so, the index may no longer list all
+   * the rows to delete.
+   */
   readonly isResumed: boolean;
 }
 
@@ -147,8 +150,8 @@ export class Compactor {
   }
 
   /**
-   * Keeps jobs above `revision` from starting, and so from deleting rows visible at it, until the
-   * returned function is called. A compaction still takes effect immediately for new reads.
+   * Protects the rows visible at `revision` until the returned function is called, by delaying
+   * compaction jobs above that revision. New reads still see a compaction at once.
    */
   hold(revision: Revision): () => void {
     const held = { revision };

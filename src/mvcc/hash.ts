@@ -23,9 +23,9 @@ export interface HashResult {
   /** The store's revision when hashing began, after any earlier hashes had finished. */
   readonly currentRevision: Revision;
   /**
-   * Set if the hash may include compacted records. etcd: while no key exists, they are hashed until
-   * they are deleted, so the hash depends on the compaction's progress and on which tombstones that
-   * version of etcd keeps.
+   * Set if the hash may include compacted records. etcd: if the store has no live key, compacted
+   * records are hashed until they are physically deleted. The hash then depends on the compaction's
+   * progress, and on which tombstones that version of etcd keeps.
    */
   readonly countsCompacted?: true;
 }
@@ -56,8 +56,8 @@ export const EMPTY_HASH: number = SEED;
 interface HasherOptions {
   readonly compactRevision: Revision;
   /**
-   * Of the records at or below the compact revision, only these are hashed. Null turns this filter
-   * off, as etcd does when its set of kept revisions is empty.
+   * The records at or below the compact revision that are included in the hash. Null turns this
+   * filter off, as etcd does when its set of kept revisions is empty.
    */
   readonly kept: KeptRecords | null;
 }
@@ -111,8 +111,9 @@ export class CompactionHashes {
   }
 
   /**
-   * Returns the hash of the compaction to `revision`. etcd: HashKV at 0 should hash the current
-   * revision, but after a compaction to 0 returns that compaction's hash until ten more evict it.
+   * Returns the stored hash of the compaction to `revision`, or null. etcd: revision 0 is no
+   * exception, although it usually means the current revision. After a compaction to 0, HashKV at 0
+   * returns that compaction's hash until ten later compactions evict it.
    */
   at(revision: Revision): CompactionHash | null {
     return this.#hashes.find((hash) => hash.revision === revision) ?? null;

@@ -34,7 +34,10 @@ export class HistoryCache {
     return null;
   }
 
-  /** Indexes by key the history read from revision `from`, and caches it if it fits. */
+  /**
+   * Builds a by-key index of `history`, which starts at revision `from`. The result is cached
+   * unless it is too large.
+   */
   add(from: Revision, history: History): EventsByKey {
     const read = { from, events: new EventsByKey(history), bytes: bytesOf(history.events) };
     if (read.bytes > limits.watchHistoryBytesMax) return read.events;

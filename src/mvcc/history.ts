@@ -1,4 +1,4 @@
-/** The stored history as events, for watchers that catch up. */
+/** Reads past revisions from the backend as events, for watchers that are catching up. */
 
 import { CopyPool } from '../base/copy-pool.ts';
 import type { Interval } from '../base/interval-tree.ts';
@@ -84,8 +84,8 @@ export class EventsByKey {
   }
 
   /**
-   * Returns the events in `range` at or after revision `from`, in revision order. After the first
-   * revision, it stops before any revision whose first event would take the total over `bytesMax`.
+   * Returns the events in `range` at or after revision `from`, in revision order. `bytesMax` is a
+   * soft limit: the result never splits a revision, and always includes the first one.
    */
   within(range: Interval, from: Revision, bytesMax = Number.POSITIVE_INFINITY): History {
     const last = this.#last;
@@ -129,7 +129,7 @@ export class EventsByKey {
     }
   }
 
-  /** A binary search for the first position of which `isBefore` is false. */
+  /** Returns the first position for which `isBefore` is false, by binary search. */
   #search(isBefore: (position: number) => boolean): number {
     let low = 0;
     let high = this.#events.length;

@@ -40,8 +40,9 @@ export interface CheckpointSizes {
 
 const SIZES: CheckpointSizes = { rowsMin: 20_000, chunkBytes: 1024 * 1024 };
 /**
- * Bounds write amplification: the next checkpoint waits for one change per this many bytes that the
- * last checkpoint cost. After a full rewrite, that is about one change per eight keys.
+ * Bounds write amplification. After a checkpoint that cost N bytes, the next one waits for N /
+ * CHECKPOINT_BYTES_PER_CHANGE changes. After a full rewrite, that is about one change per eight
+ * keys.
  */
 const CHECKPOINT_BYTES_PER_CHANGE = 640;
 /** The cost of checking an unchanged leaf, expressed in bytes written. */
@@ -87,7 +88,7 @@ export interface StoreRevisions {
 export class IndexCheckpoints {
   readonly #tree: Tree;
   readonly #sizes: CheckpointSizes;
-  /** The chunks that may be reused, by their first leaf. No whole leaf is in two of them. */
+  /** The reusable chunks, keyed by their first leaf. No two chunks contain the same whole leaf. */
   readonly #chunks = new Map<Leaf, CheckpointChunk>();
   /** The IDs of all chunks that have a row. */
   readonly #stored: Set<number>;
@@ -176,7 +177,7 @@ export class IndexCheckpoints {
     this.#inProgressBytes = 0;
     this.#next = EMPTY_KEY;
     this.#rowsToReplayNext = 0;
-    // Counting earlier changes would make the first step write many chunks at once.
+    // Reset the count, or the new checkpoint's first flush would write many chunks at once.
     this.#changes = 0;
   }
 

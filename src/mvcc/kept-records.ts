@@ -1,6 +1,7 @@
 /**
- * The set of records at or below a compact revision that survive. It is filled from the index and
- * queried per row, because looking up a row's key in the index takes longer than reading the row.
+ * The set of records that survive a compaction although they are at or below its revision. It is
+ * filled from the index and queried per row, because looking up a row's key in the index takes
+ * longer than reading the row.
  *
  * Revisions tend to cluster, so this is a hash table of bitmaps, each for 32 consecutive main
  * revisions. It holds only the common sub revision 0. Other records are looked up in the index.

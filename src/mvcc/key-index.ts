@@ -147,7 +147,7 @@ export function visibleAt(entry: KeyEntry, revision: Revision): Position {
   return at === ABSENT || isTombstoneAt(entry, at) ? ABSENT : at;
 }
 
-/** Whether the position is that of the newest revision, which the fields of the entry describe. */
+/** Whether `at` is the key's newest revision, which is in the entry's fields, not in `history`. */
 export function isNewest(entry: KeyEntry, at: Position): boolean {
   return at === newest(entry);
 }
@@ -173,7 +173,7 @@ export function hasRevision(entry: KeyEntry, main: Revision, sub: number): boole
 }
 
 type Compacted =
-  /** No revision at all: the entry must leave the index. */
+  /** No revision is left, so the entry must be removed from the index. */
   | 'empty'
   /** A revision at or below the compacted one survives. */
   | 'kept'

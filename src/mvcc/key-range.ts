@@ -9,7 +9,7 @@ export const FROM_KEY = '\x00' as Key;
 
 export interface KeyBounds {
   readonly from: Key;
-  /** Exclusive; null when unbounded. */
+  /** The exclusive end of the range; null if the range is unbounded. */
   readonly to: Key | null;
 }
 

@@ -24,7 +24,10 @@ const MOD_SUB = 32;
 /** This field holds the key's offset from the start of the text area. */
 const KEY_START = 36;
 const KEY_LENGTH = 40;
-/** This field holds the length of the history stored after the key; 0 if that is in an array. */
+/**
+ * This field holds the length of the history that follows the key's bytes. It is 0 for a long
+ * history, which is kept in a separate array.
+ */
 const HISTORY_LENGTH = 44;
 const RECORD_BYTES = 48;
 const NUMBER_BYTES = 8;
@@ -373,9 +376,7 @@ export class Leaf implements Relocatable {
     this.arena.defragment(size);
   }
 
-  /**
-   * Allocates space in this empty leaf for 64 keys of the same total length as the given leaf's.
-   */
+  /** Preallocates this empty leaf for 64 keys, with as many key bytes as the given leaf has. */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.allocate(size);

@@ -168,7 +168,7 @@ export function* readRange(
     const at = visibleAt(entry, pinned);
     if (at === ABSENT) return 0;
     const bytes = ++counted <= max ? take(entry, at) : 0;
-    // The tree counts keys only at its newest revision. At an older one, scan on to count them.
+    // The tree knows `total` only at its newest revision. At an older one, scan all keys to count.
     return total === null || counted < expected ? bytes : STOP_SCAN;
   };
   const scan = scanSteps(source, { from, to }, visit, stepKeysMax);

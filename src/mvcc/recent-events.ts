@@ -15,8 +15,8 @@ import type { History } from './history.ts';
 type Change = Event | readonly Event[];
 
 /**
- * The period of eviction by age: the first `add` after a period evicts the events older than that
- * period. With only a byte limit, a quiet member's memory would grow for hours.
+ * Once per period of this length, `add` evicts the events from before the period that just ended.
+ * With only a byte limit, a quiet member's memory would grow for hours.
  */
 const PERIOD_MS = 60_000;
 

@@ -1,6 +1,7 @@
 /**
- * Row keys of bucket `key`: etcd's revision key. 8 bytes main and 8 bytes sub revision, big-endian,
- * `_` between them, and a trailing `t` on the record of a deletion.
+ * Encodes and parses the row keys of bucket `key`, which are etcd's revision keys: the main
+ * revision, `_`, the sub revision, and a final `t` for a deletion. Each revision is 8 bytes,
+ * big-endian.
  */
 
 import { assert } from '../base/assert.ts';

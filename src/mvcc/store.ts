@@ -69,7 +69,7 @@ import type { Tree } from './tree.ts';
 import { WriteTxn } from './write-txn.ts';
 
 export interface StoreOptions {
-  /** etcd: --compaction-batch-limit. */
+  /** The most rows that a compaction processes per batch. etcd: --compaction-batch-limit. */
   readonly compactionBatchLimit?: number;
   /** Yields to the event loop. Awaited between the steps of long scans. */
   readonly yieldToLoop?: () => Promise<void>;
@@ -173,7 +173,7 @@ export class KvStore {
     return { keys: this.#tree().size, keyLength: this.#tree().keyLength };
   }
 
-  /** Whether the index lists the revision that this row of bucket `key` holds. It does no I/O. */
+  /** Whether the index has the revision of the given row of bucket `key`. This does no I/O. */
   isIndexed({ key, value }: Row): boolean {
     const { main, sub } = parseRecordKey(key);
     const entry = this.#tree().get(decodeKeyState(value).key);

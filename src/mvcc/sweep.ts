@@ -40,9 +40,9 @@ const HEAD_START_BYTES_PER_KEY = 16;
 /** A sweep must be this many times faster than the writes. */
 const LEAD = 4;
 /**
- * A sweep that is behind the writes processes this many rows for each row that was written while it
- * waited, before it yields again. A fixed share of the event loop's time would not be enough,
- * because deleting a flushed row needs a lookup, and takes longer than writing one.
+ * A lagging sweep catches up by processing this many rows per row written since its last step,
+ * without yielding. A fixed share of the event loop's time would not be enough, because deleting a
+ * flushed row needs a lookup, and takes longer than writing one.
  */
 const CATCH_UP_FACTOR = 2;
 /** The most rows that a sweep processes in order to catch up, without yielding. */
@@ -141,7 +141,10 @@ export class Sweep {
     run.progress?.batchCompacted();
   }
 
-  /** Deletes the rows not in `kept`. `step` cannot be stale: only a compaction changes its rows. */
+  /**
+   * Deletes the rows of `step` that are not in `kept`. The rows cannot have changed since they were
+   * read, because only a compaction changes existing rows of bucket `key`.
+   */
   async #sweep(step: PackedRows, kept: KeptRecords, hasher: Hasher | null, run: Run) {
     const { rows, yieldToLoop } = this.#deps;
     await this.#inBatches(step.length, run, hasher === null ? yieldToLoop : null, (from, to) => {
@@ -149,7 +152,7 @@ export class Sweep {
       hasher?.add(part);
       for (let at = 0; at < part.length; at++) {
         if (kept.has(part, at)) continue;
-        // Without a hasher the row may lack its value, so `delete` must look up size and checksum.
+        // A scan that does not hash may omit values, so `delete` must look up size and checksum.
         rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueAt(at));
         this.rowsDeleted++;
       }

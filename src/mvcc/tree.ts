@@ -380,7 +380,7 @@ function splitInner(node: Inner, atEnd: boolean): Split {
   return { key, right };
 }
 
-/** Returns the new separator, or an empty string after a merge. */
+/** Merges or evens out two leaves. Returns the new separator key, or '' after a merge. */
 function rebalanceLeaves(left: Leaf, right: Leaf, merge: boolean): string {
   if (merge) {
     left.fill([wholeOf(left), wholeOf(right)]);
@@ -404,7 +404,7 @@ function wholeOf(leaf: Leaf): Part {
   return { leaf, from: 0, to: leaf.length };
 }
 
-/** Returns the new separator, or an empty string after a merge. */
+/** Merges or evens out two inner nodes. Returns the new separator key, or '' after a merge. */
 function rebalanceInners(left: Inner, right: Inner, separator: string, merge: boolean): string {
   const keys = [...left.keys, separator, ...right.keys];
   const children = left.children.concat(right.children);

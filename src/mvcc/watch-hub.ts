@@ -72,7 +72,7 @@ interface WatchHubOptions {
 }
 
 const WATCHERS_PER_CLOCK_READ = 32;
-/** etcd's `watchResyncPeriod`, and its `chanBufLen`: the responses that a stream can queue. */
+/** These mirror etcd's `watchResyncPeriod` and `chanBufLen` (responses queued per stream). */
 const ETCD_SYNC_MS = 100;
 const ETCD_QUEUED_MAX = 128;
 /** How much history stays cached while no watcher lags. */
@@ -159,8 +159,8 @@ export class WatchHub {
    * batched after `beginBatch`. If there are very many, watchers get them by catching up instead.
    */
   publish(revision: Revision, events: readonly Event[]): void {
-    // Without watchers, cache no events: objects that live for a while cost the garbage collector
-    // the most, and a new watcher can read the backend instead.
+    // Cache no events while there are no watchers. Medium-lived objects are the most expensive to
+    // garbage collect, and a new watcher can read the backend instead.
     if (this.#count === 0) return this.#recent.clear();
     this.#recent.add(revision, events, this.#options.monotonic());
     if (this.#liveCount === 0) return;
@@ -393,12 +393,12 @@ export class WatchHub {
       await this.#options.yieldToLoop();
     }
     if (this.laggingCount === 0) this.#history.shrink(IDLE_HISTORY_BYTES_MAX);
-    // Reset this synchronously. If it were reset when the promise settles, a watcher that fell
-    // behind just before then would not start a new catch-up loop.
+    // Reset `#catchUp` synchronously. If it were reset when the promise settles, a watcher that
+    // fell behind just before then would not start a new catch-up loop.
     this.#catchUp = null;
   }
 
-  /** Delivers a group's next batch of history. Watchers queued meanwhile wait a round. */
+  /** Delivers a group's next batch of history. Watchers added meanwhile wait for the next round. */
   async #advance(group: ReadonlySet<Watcher>): Promise<void> {
     const needed = this.#neededBy(group);
     if (needed === null) return;
@@ -424,8 +424,8 @@ export class WatchHub {
   async #read(from: Revision, count: number): Promise<EventsByKey | null> {
     const store = this.#store;
     const history = await store.eventsBetween(from, store.revision, count);
-    // Discard the read if the store was replaced meanwhile, and its rows with it. If the revisions
-    // were compacted, the next round cancels the watchers that need them.
+    // Discard the read if a snapshot replaced the store meanwhile. If the revisions were compacted,
+    // the next round cancels the watchers that need them.
     if (history instanceof EtcdError || store !== this.#store) return null;
     return this.#history.add(from, history);
   }

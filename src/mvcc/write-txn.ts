@@ -54,7 +54,10 @@ interface Owner {
 const pairPool = new CopyPool();
 
 export class WriteTxn {
-  /** Whether a value read only for the response, such as `prev_kv`, was corrupt. Writes succeed. */
+  /**
+   * Whether a value needed only for the response, such as `prev_kv`, was corrupt. The transaction's
+   * writes still take effect.
+   */
   lacksPair = false;
   readonly #source: RangeSource & { newest: Revision };
   readonly #owner: Owner;

@@ -86,8 +86,8 @@ export class ReplayCheck {
     const { rows, gaps } = await compareStates(backend, position, state, pace);
     const lost = gaps.size === 0 ? '' : `, where some ${[...gaps].join(' and ')} are lost`;
     this.#evidence.push(`${rows} rows of the damaged backend at index ${index}${lost}`);
-    // Lost rows of bucket `key` do not prevent confirmation, because a wrong or missing write in
-    // the replay would shift the revisions of the rows that are still readable.
+    // The replay counts as verified even if the damaged backend lost rows of bucket `key`: a wrong
+    // or missing write in the replay would shift the revisions of the rows that were compared.
     if ([...gaps].every((part) => part === 'keys')) this.#confirmed = index;
   }
 
@@ -167,8 +167,8 @@ function partIn({ from }: DigestRange): Part | null {
 
 /**
  * Compares a peer's snapshot with the damaged backend's readable revisions, and returns how many it
- * compared. Their applied indexes may differ, since a revision is immutable and the same
- * everywhere.
+ * compared. The snapshot and the backend may have different applied indexes, because a revision is
+ * immutable and the same on every member.
  */
 export async function compareRevisions(
   { backend, pace }: EvidenceSources,
@@ -194,8 +194,8 @@ export async function compareRevisions(
 }
 
 /**
- * Compares a peer's snapshot with the digests of the ranges in which the damaged backend has lost
- * revisions. Returns false if some could not be compared, for example after a later compaction.
+ * Checks a peer's snapshot against the damaged backend's digests, for each range that has lost
+ * revisions. Returns false if a range could not be checked, for example after a later compaction.
  */
 export async function compareLostRevisions(
   { backend, pace }: EvidenceSources,

@@ -40,8 +40,9 @@ const LAGGING_ATTEMPTS = 4;
  */
 const SILENT_ATTEMPTS = 3;
 /**
- * A running member's files change, so a plan can fail or be outdated and must be redone. Planning
- * reads the whole backend, so the number of attempts between plans doubles, up to this limit.
+ * Limit: the most repair attempts before the list of lost rows (the plan) is recomputed. A plan can
+ * fail or become outdated, because a running member's files change. Planning reads the whole
+ * backend, so the interval doubles up to this limit.
  */
 const ATTEMPTS_PER_PLAN_MAX = 60;
 
@@ -67,7 +68,10 @@ export class OnlineRepair {
   #laggingAttempts = 0;
   #planAttempts = 0;
   #nextPlanAttempt = 0;
-  /** Consecutive attempts that each connected peer ignored; -Infinity once it has responded. */
+  /**
+   * For each connected peer, how many repair attempts in a row it has not responded to. The count
+   * is -Infinity once the peer has responded.
+   */
   readonly #ignored = new Map<MemberId, number>();
 
   constructor(options: OnlineRepairOptions, damage: Error) {

@@ -11,9 +11,9 @@ import { Mismatch } from './evidence.ts';
 
 interface Agreement {
   readonly evidence: readonly string[];
-  /** A member other than the donor has the same keys and values. */
+  /** Whether a member other than the snapshot's sender has the same keys and values. */
   readonly isConfirmedByOther: boolean;
-  /** Some trusted member has different keys or values. */
+  /** Whether any trusted member has different keys or values. */
   readonly isDisputed: boolean;
 }
 

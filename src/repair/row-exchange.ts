@@ -19,7 +19,7 @@ export interface Page {
   readonly rows: readonly Row[];
   /** Where the next page begins; `null` after the last. */
   readonly next: string | null;
-  /** The donor knows of damage in its own backend. */
+  /** Whether the peer that sent the page knows of damage in its own backend. */
   readonly isDamaged: boolean;
 }
 

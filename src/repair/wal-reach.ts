@@ -8,7 +8,9 @@ import type { Wal } from '../wal/wal.ts';
 export type WalReach = (index: Index, signal: AbortSignal) => Promise<boolean>;
 
 export function walReach(disk: Disk, walDir: string, wal: Pick<Wal, 'snapshotIndex'>): WalReach {
-  /** The highest index known to be too old. Cached, because a check may read the whole WAL. */
+  /**
+   * The highest index known to be too old for a replay, cached as a check may read the whole WAL.
+   */
   let tooOld = -1;
   return async (index, signal) => {
     if (index <= tooOld) return false;
@@ -16,7 +18,7 @@ export function walReach(disk: Disk, walDir: string, wal: Pick<Wal, 'snapshotInd
     const reaches = await readHistory(disk, walDir, range, async () =>
       signal.throwIfAborted(),
     ).catch((error: NodeJS.ErrnoException) => {
-      // A running member has just purged the segment.
+      // A missing file means that the running member has just purged that WAL segment.
       if (error.code === 'ENOENT') return false;
       throw error;
     });

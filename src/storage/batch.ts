@@ -38,7 +38,7 @@ export class Batch {
   readonly #level: Level;
   readonly #metadata: Metadata;
   readonly #chain: LevelBatch;
-  /** The records in this batch whose keys may be written again; null for a deletion. */
+  /** This batch's records for keys that the batch may write again. Null marks a deletion. */
   readonly #written = new Map<string, Buffer | null>();
   #work = 0;
   #turnEnd = WORK_PER_TURN;
@@ -152,7 +152,7 @@ export class Batch {
   async #wait(): Promise<void> {
     const { values } = this.#metadata;
     await (values.needsDrain ? values.drain() : yieldToLoop());
-    // On a busy member each yield takes long, so a large batch yields less often, to keep up.
+    // A large batch yields less often, to keep up on a busy member, where each yield is slow.
     const step = Math.min(WORK_PER_TURN_MAX, Math.max(WORK_PER_TURN, this.#work >>> 2));
     this.#turnEnd = this.#work + step;
   }

@@ -61,7 +61,7 @@ import {
 
 /** Free disk space that garbage collection of value files must leave unused. */
 const SPARE_BYTES = 4 * 1024 * 1024;
-/** Fraction of garbage at which a value file is collected: after a batch, and in a defrag. */
+/** The garbage fractions that trigger a value file's collection after a batch and in a defrag. */
 const GARBAGE_AFTER_BATCH = 0.5;
 const GARBAGE_IN_DEFRAG = 0.1;
 /** A defragmentation rewrites all tables only if LevelDB's files total at most this size. */
@@ -119,7 +119,8 @@ export class Database implements DurableRows {
     const { values } = this.#metadata;
     const incomplete = values.incomplete();
     if (incomplete.size > 0) {
-      // Fail only if a needed value is gone, and not for garbage or index checkpoint chunks.
+      // A missing or truncated value file is an error only if a row still needs a lost value.
+      // Chunks of the index checkpoint do not count.
       await this.#visit(ALL_ROWS, (key, record) => {
         const pointer = isDisposable(key) ? null : pointerOf(record);
         if (pointer !== null && incomplete.has(pointer.file)) values.reader.value(pointer);
@@ -399,8 +400,9 @@ export class Database implements DurableRows {
   }
 
   /**
-   * Whether a view found the damage in a value that has been deleted or rewritten since. Damage in
-   * a replaced table does not qualify, because LevelDB may have copied it into the current ones.
+   * Whether `error` is about a large value that has been deleted or rewritten since a view opened.
+   * Damage in an obsolete table never counts as garbage, because LevelDB may have copied the damage
+   * into the current tables.
    */
   #isInGarbage(error: EngineError): boolean {
     try {

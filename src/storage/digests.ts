@@ -33,8 +33,8 @@ export interface Digest {
   /** The sum of the records' checksums (in bucket `key`, of the keys' checksums), modulo 2^32. */
   sum: number;
   /**
-   * The sum of checksums that cover both the key and the value of each row. After a release up to
-   * 0.4.0 has changed the range, it is `null` until it is recomputed.
+   * The sum of checksums that cover both the key and the value of each row. If release 0.4.0 or
+   * older has changed the range, this sum is `null` until it is recomputed.
    */
   content: number | null;
 }
@@ -84,7 +84,10 @@ export function shareOfRecord({
   return { sum, content: mixed(contentOf(keySum, record)) };
 }
 
-/** How rows compare with a digest. `same keys`: it has no content sum to check the values. */
+/**
+ * The result of checking rows against a digest. `same keys` means that the keys match, but the
+ * digest has no content sum with which to check the values.
+ */
 export type Match = 'same' | 'same keys' | 'other values' | 'other rows';
 
 export function compareWith(digest: Digest, shares: readonly RowSums[]): Match {
@@ -269,8 +272,8 @@ export function encodeDigest({ last, count, sum }: Digest): Buffer {
 }
 
 /**
- * The content sum is a separate record, which releases up to 0.4.0 ignore. It embeds a copy of its
- * digest, so it becomes invalid if such a release changes the range.
+ * Encodes a digest's content sum as a separate record, which releases up to 0.4.0 ignore. The
+ * record embeds a copy of the digest, so it becomes invalid if such a release changes the range.
  */
 export function encodeContent(digest: Digest): Buffer | null {
   if (digest.content === null) return null;

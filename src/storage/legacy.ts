@@ -59,7 +59,7 @@ export function readLegacyLogs(directory: string, manifest: Manifest): Promise<L
 
 export class LegacyDatabase {
   /**
-   * Descriptions of damage that the earlier release did not detect. `rows` adds them at its end.
+   * Describes damage that the earlier release did not detect. It is filled when `rows` finishes.
    */
   readonly findings: string[] = [];
   readonly #directory: string;

@@ -31,7 +31,10 @@ import type { LostValue, OnLost, Pace, ViewFiles } from './view.ts';
 export { hasDatabase } from './format.ts';
 
 export interface LevelEngineOptions extends Partial<GenerationOptions> {
-  /** Called for the first damage since opening or `forgetDamage`. A failed read throws as well. */
+  /**
+   * Called for the first damage found since the engine opened or `forgetDamage` was called. The
+   * read that found the damage still throws.
+   */
   readonly onDamage?: (error: EngineError) => void;
   readonly onClosed?: () => Promise<void>;
 }

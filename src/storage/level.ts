@@ -64,7 +64,10 @@ export interface LevelOptions {
   readonly syncs: boolean;
 }
 
-/** The database at one moment: its tables (kept until `release`) and the batches they lack. */
+/**
+ * The database at one moment: its table files, which are kept until `release`, and the logged
+ * batches that are not in a table yet.
+ */
 export interface Pinned {
   readonly runs: readonly Run[];
   readonly batches: readonly Buffer[];
@@ -79,8 +82,9 @@ export class Level {
   #lastBatchInTables: number;
   #isBusy = false;
   /**
-   * Keeps one of the binding's buffers alive, and so their V8 hidden class. Otherwise each major
-   * garbage collection would discard that class, and with it the optimized checksum code.
+   * Keeps one buffer from the LevelDB binding alive, to preserve the V8 hidden class of such
+   * buffers. Otherwise each major garbage collection would discard that class and deoptimize the
+   * checksum code.
    */
   #sample: Buffer | undefined;
 

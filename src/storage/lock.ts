@@ -101,10 +101,10 @@ async function lockLevel(dir: string): Promise<Unlock | null> {
 const WINDOWS_EXCLUSIVE = 0x1000_0000;
 
 /**
- * Locks an existing file without changing it or its directory. Resolves with `null` if another
- * process holds a lock on it, or this one does through `tryLock`. On POSIX, LevelDB takes the lock
- * through a symbolic link, which is made in the directory `scratch`. That needs permission to write
- * the file.
+ * Locks an existing file without changing the file or its directory. Resolves with `null` if the
+ * file is locked by another process, or by this process through `tryLock`. On POSIX, LevelDB takes
+ * the lock through a symbolic link in the directory `scratch`, and needs permission to write the
+ * file.
  */
 export async function tryLockFile(path: string, scratch: string): Promise<Unlock | null> {
   if (process.platform === 'win32') {

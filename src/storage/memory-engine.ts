@@ -157,7 +157,10 @@ export class MemoryEngine implements Engine {
 }
 
 class MemoryRows implements DurableRows {
-  /** A replacement's rows start with separate storage, and get the engine's when it commits. */
+  /**
+   * Where the rows are stored. A replacement has its own storage until it commits, and then uses
+   * the engine's.
+   */
   storage: Storage;
   readonly #commit: Commit;
   readonly #isClosed: () => boolean;

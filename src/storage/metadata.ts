@@ -1,6 +1,6 @@
 /**
- * The records that describe a database: its digests, and a head record with their total and the
- * state of the value files. They change in the same batch as the rows.
+ * Reads and writes a database's metadata: the digests, and a head record with the digests' total
+ * and the state of the value files. The metadata changes in the same batch as the rows.
  */
 
 import { crc32c } from '../base/bytes.ts';

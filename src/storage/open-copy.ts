@@ -1,4 +1,6 @@
-/** Copies of a stopped backend, so that verifying, restoring or repairing it changes nothing. */
+/**
+ * Copies a stopped backend, so that a check, a restore or a repair leaves the original unchanged.
+ */
 
 import {
   appendFile,
@@ -41,7 +43,7 @@ export async function withCopy<T>(
     return await use(engine).finally(() => engine.close());
   } catch (error) {
     await onClosed();
-    // Only errors about the files' content also apply to the original.
+    // Report corruption and format errors with the original's path. Others concern only the copy.
     const isRead = error instanceof EngineError && ['corrupt', 'format'].includes(error.kind);
     if (!isRead || !error.path.startsWith(copy)) throw error;
     throw new EngineError(error.kind, join(path, relative(copy, error.path)), error.cause);

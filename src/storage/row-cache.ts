@@ -48,7 +48,7 @@ export class RowCache {
     return this.#young.bytes + this.#old.bytes;
   }
 
-  /** True while the old generation is empty, so a rotation would evict nothing. */
+  /** Whether the old generation is empty, so that starting a new generation would evict nothing. */
   get hasRoom(): boolean {
     return this.#old.bytes === 0;
   }
@@ -58,7 +58,7 @@ export class RowCache {
     return this.#young.get(key, hash) ?? this.#old.get(key, hash);
   }
 
-  /** Caches a row that was read from the engine, if it was offered before. */
+  /** Caches a row that was read from the engine, but only from its second read on. */
   offer(key: RowKey, value: Uint8Array): void {
     if (this.#offered.add(hashOf(key))) this.set(key, value);
   }
@@ -124,7 +124,7 @@ function isLong(key: RowKey, value: Uint8Array): boolean {
   return key.length + value.length > PACKED_BYTES_MAX;
 }
 
-/** A row's position has its offset in this many low bits, and its chunk's number above them. */
+/** A row position holds the offset in this many low bits, and the chunk number in the rest. */
 const OFFSET_BITS = 20;
 const CHUNK_BYTES_MAX = 2 ** OFFSET_BITS;
 /** The first chunks are small, because most stores are small. */

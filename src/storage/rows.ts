@@ -124,7 +124,10 @@ class Staged {
     }
   }
 
-  /** Returns the rows in a range, unsorted. Append-only rows stop after `limit` live ones. */
+  /**
+   * Returns the staged rows in a range, unsorted. `limit` applies only to new rows of the
+   * append-only bucket, and deletions do not count towards it.
+   */
   within({ from, to, limit }: RowRange): RowWrite[] {
     const found: RowWrite[] = [];
     for (const [key, value] of this.#others) {

@@ -26,7 +26,7 @@ import {
 export const ENTRY_HEADER_BYTES = 8;
 /** `drain` ends the current file once it has at least this size. */
 const FILE_BYTES = 32 * 1024 * 1024;
-/** A file is worth collecting only if its garbage exceeds the required fraction by this much. */
+/** A file is collected only if its garbage is this many bytes above the threshold fraction. */
 const GARBAGE_BYTES_MIN = 64 * 1024;
 const PENDING_BYTES_MAX = 8 * 1024 * 1024;
 

@@ -48,7 +48,10 @@ export interface LostValue {
 
 export type OnLost = (value: LostValue) => void;
 
-/** A view found a damaged large value. The database may have stopped using that copy since. */
+/**
+ * Thrown when a view reads a damaged large value. The database may have deleted or moved the value
+ * since the view was opened.
+ */
 export class LostValueError extends EngineError {
   readonly lost: LostValue;
 

@@ -1,10 +1,10 @@
-/** The syntax that Go demands of alternative names and of name constraints. */
+/** Validates subject alternative names and name constraints by Go's syntax rules. */
 
 import { isAscii } from 'node:buffer';
 import { isIP, isIPv6 } from 'node:net';
 import type { DerItem } from './x509.ts';
 
-/** Tags of the kinds of names that Go knows. */
+/** The DER tags of the alternative name types that Go supports. */
 export const NameTag = { EMAIL: 0x81, DNS: 0x82, URI: 0x86, IP: 0x87 } as const;
 
 export function isKnownName({ tag }: DerItem): boolean {
@@ -49,7 +49,10 @@ export function mailboxOf(text: string): { user: string; domain: string } | null
 const URI = /^(?:([a-z][a-z\d+.-]*):)?(?:\/\/([^/?#]*))?([^?#]*)([^#]*)(.*)$/is;
 const BAD_ESCAPE = /%(?![\da-f]{2})/i;
 
-/** The host with its port, '' if there is none, and null if Go rejects the URI in a certificate. */
+/**
+ * Returns a URI's host and port, or '' if it has no host. Returns null if Go would reject the URI
+ * in a certificate.
+ */
 export function uriHost(text: string): string | null {
   const [, scheme, authority, path = '', query = '', fragment = ''] = URI.exec(text) ?? [];
   if (/[^ -~]/.test(path + query) || BAD_ESCAPE.test(fragment)) return null;

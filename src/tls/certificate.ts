@@ -12,7 +12,7 @@ import { DerError } from './x509.ts';
 
 let realNow: (() => number) | undefined;
 
-/** The time that OpenSSL checks certificates by, even if a test has replaced `Date`. */
+/** Returns the real time, which OpenSSL uses for certificates, even if a test replaces `Date`. */
 export function realTimeMs(): number {
   realNow ??= runInNewContext('Date.now') as () => number;
   return realNow();
@@ -24,8 +24,8 @@ interface CertificateNames {
 }
 
 /**
- * Safety: names come from the parser that the chain was verified with, since OpenSSL may see other
- * names or none. A certificate that cannot be parsed has none, and no valid chain either.
+ * Safety: reads the names with the parser that verified the chain, because OpenSSL may see
+ * different names. An unparsable certificate yields no names, and also fails chain verification.
  */
 function parsedNames({ raw }: X509Certificate): Pick<ParsedCertificate, 'altNames' | 'commonName'> {
   try {
@@ -129,7 +129,10 @@ export async function sourceProblem(
   return `tls: ${JSON.stringify(address)} does not match any of DNSNames [${quoted}]${found}`;
 }
 
-/** Resolves to true on a match. Otherwise to a message suffix with the last DNS error, or ''. */
+/**
+ * Resolves with true if a DNS name matches the address. Otherwise resolves with a suffix for the
+ * error message: the last DNS error, or ''.
+ */
 function namesMatch(
   address: string,
   dnsNames: readonly string[],

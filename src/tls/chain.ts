@@ -49,12 +49,15 @@ export function chainProblem(presented: Presented, options: VerifyOptions): stri
 class PathSearch {
   readonly #options: VerifyOptions;
   readonly #leaf: ParsedCertificate;
-  /** The presented certificates, each once. */
+  /** The certificates that the peer presented, without duplicates. */
   readonly #presented = new Map<ParsedCertificate, X509Certificate>();
   #candidates = 0;
   #presentedCandidates = 0;
   #problem: string | null = null;
-  /** The first error of a path that reached a trusted CA. It is more useful than a dead end's. */
+  /**
+   * The first error on a path that reached a trusted CA. It is reported in preference to errors on
+   * paths that reached none.
+   */
   #pathProblem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */

@@ -17,13 +17,13 @@ export interface Target {
   /** The host to connect to. The server's certificate must be valid for it. */
   readonly host: string;
   readonly port: number;
-  /** A Unix socket in place of host and port. */
+  /** The path of a Unix socket to connect to instead of `host` and `port`. */
   readonly path: string | null;
   /** The source address. If absent, the system chooses one. */
   readonly localAddress?: string;
   readonly family?: number;
   readonly lookup?: LookupFunction;
-  /** A tunnel to the host, in place of a new connection. */
+  /** An existing tunnel to the host, to use instead of opening a new connection. */
   readonly socket?: Socket;
 }
 

@@ -1,4 +1,6 @@
-/** TLS connections to a server, for the client, etcdctl, the proxies and discovery. */
+/**
+ * Opens verified TLS connections to a server, for the client, etcdctl, the proxies and discovery.
+ */
 
 import type { X509Certificate } from 'node:crypto';
 import { Agent } from 'node:https';
@@ -23,7 +25,10 @@ export interface ClientFiles {
   readonly cacert: string;
 }
 
-/** Without `cacert` it trusts the system's CAs. Throws a `TlsError` for files that do not work. */
+/**
+ * Builds a client's TLS context, which trusts the system's CAs if `cacert` is empty. Throws a
+ * `TlsError` if a file is unreadable or invalid.
+ */
 export function clientContext(
   { cert, key, cacert }: ClientFiles,
   log: Pick<Log, 'info' | 'warn'>,
@@ -73,13 +78,16 @@ export function connectVerified(given: ConnectionOptions, host: string): TLSSock
   });
 }
 
-/** An agent with Go's checks for `https.request`, which would accept a common name as host name. */
+/**
+ * Returns an agent for `https.request` that verifies servers as Go does. Node's default agent would
+ * accept a certificate's common name as a host name.
+ */
 export function verifyingAgent(): Agent {
   const createConnection = (options: ConnectionOptions): TLSSocket => {
     const secure = (socket?: Duplex): TLSSocket =>
       connectVerified(withSystemTrust({ ...options, socket }), options.host ?? '');
-    // Node 26 fails a request whose socket has unread input, and in a proxy's tunnel the
-    // ServerHello can arrive that early. A tapped socket has no such input.
+    // Node 26 fails a request whose socket already has unread input, such as an early ServerHello
+    // in a proxy's tunnel. Wrapping the tunnel with `tapped` avoids that.
     return options.socket ? tapped(options.socket as Socket, secure) : secure();
   };
   return Object.assign(new Agent(), { createConnection });
@@ -126,7 +134,7 @@ export function withNormalPem(options: ConnectionOptions): ConnectionOptions {
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {
   if (!ca) return null;
   const blocks = [ca].flat().flatMap((each) => readPem(each).blocks);
-  // Only OpenSSL reads these forms.
+  // Our parser does not read these PEM types, so leave the verification to OpenSSL.
   if (blocks.some(({ label }) => /^(TRUSTED|X509) CERTIFICATE$/.test(label))) return null;
   return new Trust(certificatesIn(blocks));
 }

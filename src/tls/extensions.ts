@@ -1,4 +1,6 @@
-/** A certificate's extensions, read as Go reads them. The value of an unknown one is opaque. */
+/**
+ * Parses a certificate's extensions as Go does. The values of unknown extensions are not parsed.
+ */
 
 import { isKnownName, isValidAltName, isValidSubtree, NameTag } from './alt-names.ts';
 import { DerCursor, oid } from './der-cursor.ts';
@@ -6,7 +8,7 @@ import { DerError, type DerItem, Tag } from './x509.ts';
 
 export interface Extensions {
   readonly isCa: boolean;
-  /** False if there is a key usage, and it lacks certificate signing. */
+  /** Whether the key may sign certificates. False only if a key usage extension excludes that. */
   readonly maySign: boolean;
   readonly pathLengthMax: number;
   /** The extended key usages as hex-encoded OIDs. An empty list allows any usage. */
@@ -16,7 +18,10 @@ export interface Extensions {
   readonly excluded: readonly DerItem[];
   readonly policies: readonly string[];
   readonly policyMappings: readonly (readonly [issuer: string, subject: string])[];
-  /** These three count the certificates that may follow before the rule applies. */
+  /**
+   * This field and the next two are RFC 5280 policy constraints. Each is the number of further
+   * certificates allowed in the path before that constraint takes effect.
+   */
   readonly requireExplicitPolicy: number;
   readonly inhibitPolicyMapping: number;
   readonly inhibitAnyPolicy: number;
@@ -85,7 +90,7 @@ export function readExtensions(encoded: Buffer): Extensions {
 
 function keyUsage(value: DerCursor): Found {
   const [first = 0, second = 0] = value.bits();
-  // Go cannot tell an empty key usage from none.
+  // Go treats a key usage with no bits set like a missing extension, which allows signing.
   return { maySign: (first & CERT_SIGN) !== 0 || (first === 0 && second < 0x80) };
 }
 
@@ -139,7 +144,8 @@ function inhibitAnyPolicy(value: DerCursor): Found {
   return { inhibitAnyPolicy: skipCount(value.integer()) };
 }
 
-// The next four do not affect verification, but Go rejects a certificate if they are malformed.
+// The next four extensions do not affect verification. They are parsed because Go rejects a
+// certificate in which one is malformed.
 
 function subjectKeyId(value: DerCursor, isCritical: boolean): Found {
   demand(!isCritical, 'incorrectly marked critical');

@@ -154,7 +154,10 @@ export function fileError(path: string, { code = '', message }: CodedError): str
   return reason === undefined ? message : `${verb} ${path}: ${reason}`;
 }
 
-/** Node's internal TLS handle. Only a `tls.Server` exposes this result for accepted sockets. */
+/**
+ * Node's internal TLS handle, which has OpenSSL's verification result. For accepted sockets, Node's
+ * public API exposes that result only through a `tls.Server`.
+ */
 interface Handle {
   verifyError(): OpenSslVerifyError | null | undefined;
 }

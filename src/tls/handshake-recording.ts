@@ -1,14 +1,20 @@
 /**
  * Finds the Certificate message among the bytes that a peer sent during a handshake (RFC 5246 and
- * RFC 8446). It is read only after OpenSSL has accepted the same bytes.
+ * RFC 8446). The recording is parsed only after OpenSSL has accepted the same bytes.
  */
 
 import { type CipherGCMTypes, createDecipheriv, createHmac } from 'node:crypto';
 import { brotliDecompressSync, inflateSync } from 'node:zlib';
 
-/** Limit: a hello of 64 KiB, OpenSSL's 100 KiB of certificates, and their record headers. */
+/**
+ * Limit: the most bytes recorded. It allows for a 64 KiB hello, OpenSSL's maximum of 100 KiB of
+ * certificates, and the record headers.
+ */
 const BYTES_MAX = 192 * 1024;
-/** Limit: enough for the smallest records that can be negotiated. Each takes a decryption. */
+/**
+ * Limit: the most TLS records read, since each costs a decryption. It suffices even for the
+ * smallest record size that can be negotiated.
+ */
 const RECORDS_MAX = 512;
 
 const RecordType = { HANDSHAKE: 22, ENCRYPTED: 23 } as const;
@@ -42,8 +48,8 @@ export class HandshakeRecording {
   }
 
   /**
-   * The certificates in DER, as they were sent; none if they did not come within the limits. Null
-   * if the cipher suite or the compression is not implemented here.
+   * Returns the peer's DER certificates as sent, or an empty list if the recording's limits were
+   * exceeded first. Returns null if the cipher suite or the compression is not implemented here.
    */
   certificates(suiteName: string): readonly Buffer[] | null {
     const secret = this.secret;
@@ -77,7 +83,10 @@ function vectorAt(bytes: Buffer, at: number, lengthBytes: number) {
     : { body: bytes.subarray(start, end), rest: bytes.subarray(end) };
 }
 
-/** TLS 1.3 adds a context before the list, and extensions after each certificate. */
+/**
+ * Returns the certificates in a Certificate message. TLS 1.3 adds a context before the list, and
+ * extensions after each certificate.
+ */
 function entriesOf(message: Buffer, isTls13: boolean): readonly Buffer[] {
   const certificates: Buffer[] = [];
   let list = vectorAt(message, isTls13 ? 1 + (message[0] ?? 0) : 0, 3)?.body ?? NOTHING;

@@ -36,7 +36,7 @@ export class FileBacked<T> {
     this.#make = make;
   }
 
-  /** Throws what `make` throws, and a `TlsError` when a file cannot be read. */
+  /** Returns the current value. Throws errors from `make`, or `TlsError` for an unreadable file. */
   get(): T {
     const signature = this.#paths.map(signatureOf).join();
     if (this.#cached?.signature !== signature) {
@@ -80,7 +80,7 @@ interface CachedContext {
 
 const trusts = new WeakMap<SecureContext, Trust>();
 
-/** The CAs in a context that a `Material` made; null for any other context. */
+/** Returns the CAs that `context` trusts, or null if no `Material` created the context. */
 export function trustOf(context: SecureContext): Trust | null {
   return trusts.get(context) ?? null;
 }
@@ -139,7 +139,10 @@ export class Material {
     return context;
   }
 
-  /** System CAs load slowly. A server without client auth needs them only to complete its chain. */
+  /**
+   * Whether to load the system's CAs, which is slow. A server without client auth needs them only
+   * to complete its own chain.
+   */
   #needsSystemTrust(pair: KeyPair | null): boolean {
     if (this.#role === 'client' || this.#info.clientCertAuth) return true;
     const { blocks } = readPem(pair?.cert ?? '');
@@ -207,7 +210,10 @@ function lenientKeyPair(
   }
 }
 
-/** The certificate and key files with the blocks that OpenSSL takes, or `null` if it refuses them. */
+/**
+ * Rewrites the certificate and key to the PEM blocks that OpenSSL would use. Returns `null` if
+ * OpenSSL rejects either file.
+ */
 function asOpenSslReads([certText = Buffer.alloc(0), keyText = Buffer.alloc(0)]: readonly Buffer[]):
   | Buffer[]
   | null {
@@ -240,7 +246,7 @@ function keyPair(
   if (keyBlocks.length === 0) {
     throw new TlsError('tls: failed to find any PEM data in key input');
   }
-  // The blocks are chosen here by Go's rules. OpenSSL would take other labels, and a later key.
+  // Select the PEM blocks by Go's rules. OpenSSL would accept other labels, and use a later key.
   const chain = certificatesIn(certBlocks);
   const certPem = chain.map((pem) => `${pem}\n`).join('');
   const certProblem = chainFileProblem(certPem, certBlocks);
@@ -315,7 +321,7 @@ function lacks(label: string, [first]: readonly PemBlock[]): string {
   return `it has no block of the type ${label}, but one of the type ${first?.label}`;
 }
 
-/** Why OpenSSL does not load these options, or null if it does. */
+/** Returns the reason why OpenSSL rejects these options, or null if it accepts them. */
 export function openSslProblem(options: SecureContextOptions): string | null {
   try {
     createSecureContext(options);
@@ -325,7 +331,10 @@ export function openSslProblem(options: SecureContextOptions): string | null {
   }
 }
 
-/** Loads a CA file. Other PEM blocks are skipped. As in etcd, no CAs means no trust. */
+/**
+ * Loads a CA file, skipping PEM blocks that are not certificates. As in etcd, a file without CAs
+ * trusts no certificate.
+ */
 function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog): Trust {
   const { blocks, damaged } = readPem(file ?? '');
   const pems = certificatesIn(blocks);
@@ -337,7 +346,7 @@ function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog):
       throw new TlsError('x509: malformed certificate', { cause: error });
     }
   }
-  // Warnings only, since the other CAs of the file still work.
+  // An unusable CA causes only a warning, because the file's other CAs still work.
   const warn = (
     subject: string | undefined,
     error: string,
@@ -353,7 +362,7 @@ function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog):
     const error = hasUnhandledCritical ? 'unhandled critical extension' : keyProblem;
     if (error === null && signatureProblem === null && (rsaBits ?? 2048) >= 2048) continue;
     const ca = loadCertificate(raw);
-    // A weak CA verifies others, but OpenSSL will not send it in our own chain.
+    // A weak CA can still verify peers, but OpenSSL refuses to send it as part of our own chain.
     const weak = weakness(openSslProblem({ cert: ca.toString() }) ?? '');
     if (error !== null) warn(ca.subject, error);
     else if (weak !== null) warn(ca.subject, weak, 'weak CA in trusted CA file');

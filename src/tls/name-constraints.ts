@@ -1,4 +1,6 @@
-/** A CA's name constraints, applied as in Go to the alternative names of the certificates below. */
+/**
+ * Checks the alternative names in a certificate chain against a CA's name constraints, as Go does.
+ */
 
 import { isIP } from 'node:net';
 import { isDomain, mailboxOf, NameTag, uriHost } from './alt-names.ts';
@@ -21,13 +23,13 @@ export function permitsNames(ca: ParsedCertificate, { altNames }: ParsedCertific
 type Matcher = (subtree: Buffer, isExclusion: boolean) => boolean;
 
 /**
- * Returns a test of a name against a subtree. Null if the name cannot be compared, in which case no
- * constrained CA may sign it.
+ * Returns a function that tests whether this name is within a constraint's subtree. Returns null if
+ * the name cannot be compared; no CA with name constraints may sign such a name.
  */
 function matcherOf({ tag, content }: DerItem): Matcher | null {
   const text = content.toString('latin1');
   if (tag === NameTag.IP) {
-    // A subtree is an address followed by its mask.
+    // An IP constraint is an address followed by its netmask.
     const size = content.length;
     return (subtree) =>
       subtree.length === 2 * size &&
@@ -48,7 +50,7 @@ function matcherOf({ tag, content }: DerItem): Matcher | null {
       return exact.user === mailbox.user && exact.domain === mailbox.domain;
     };
   }
-  // Go ignores other kinds.
+  // Go ignores other types of names, so they are always permitted and never excluded.
   return (_, isExclusion) => !isExclusion;
 }
 
@@ -58,7 +60,7 @@ function domainMatcher(domain: string): Matcher | null {
   const parentOf = (text: string): string => text.replace(/^[^.]*/, '');
   return (subtree, isExclusion) => {
     const base = subtree.toString('latin1').toLowerCase();
-    // A wildcard could stand for the excluded name.
+    // Exclude a wildcard name if it could match the excluded name.
     if (isExclusion && /^\*.*\./.test(name) && parentOf(name) === parentOf(base)) return true;
     return base === '' || name === base || name.endsWith(base.startsWith('.') ? base : `.${base}`);
   };

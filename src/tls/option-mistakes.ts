@@ -1,4 +1,4 @@
-/** Names what is wrong with the `ca`, `cert` and `key` that a caller gave to `connect`. */
+/** Diagnoses mistakes in the `ca`, `cert` and `key` options that a caller passed to `connect`. */
 
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import type { ConnectionOptions } from 'node:tls';
@@ -14,7 +14,10 @@ export interface Mistake {
   readonly isFatal: boolean;
 }
 
-/** A mistake is fatal only if no server could be reached with these options. */
+/**
+ * Returns the first mistake in the options, or null. A mistake is fatal only if it prevents
+ * connecting to any server.
+ */
 export function mistakeIn(given: ConnectionOptions): Mistake | null {
   // With a `secureContext`, Node ignores `ca`, `cert` and `key`.
   if (given.secureContext) return null;
@@ -59,7 +62,10 @@ function trustProblem({ ca, rejectUnauthorized }: ConnectionOptions): string | n
   return lacks('ca', ca, 'certificate');
 }
 
-/** OpenSSL loads half a pair, or a key of another type, and then presents no certificate. */
+/**
+ * Reports a `cert` without a `key`, the reverse, or a mismatch. OpenSSL would accept an incomplete
+ * pair or a key of another type, and then present no certificate.
+ */
 function pairProblem({ cert, key, passphrase }: ConnectionOptions): string | null {
   if (cert && !key) return 'tls.cert is set without tls.key';
   if (key && !cert) return 'tls.key is set without tls.cert';

@@ -1,4 +1,4 @@
-/** The fields of a certificate that decide whether a chain is valid, read as Go reads them. */
+/** Parses the certificate fields that chain verification needs, by Go's rules. */
 
 import { isAscii, isUtf8 } from 'node:buffer';
 import { DerCursor, oid } from './der-cursor.ts';
@@ -7,7 +7,7 @@ import { DerError, type DerItem, readDer, sequenceOf, Tag } from './x509.ts';
 
 export interface ParsedCertificate extends Extensions {
   readonly raw: Buffer;
-  /** Hex-encoded DER, because Go compares names and keys byte by byte. */
+  /** Subject, issuer and key are hex-encoded DER, because Go compares them byte by byte. */
   readonly subject: string;
   readonly issuer: string;
   readonly publicKey: string;
@@ -16,7 +16,7 @@ export interface ParsedCertificate extends Extensions {
   readonly rsaBits: number | null;
   /** Why Go would reject this certificate's signature algorithm, or null if it is acceptable. */
   readonly signatureProblem: string | null;
-  /** Milliseconds since the epoch. */
+  /** The start of the validity period, in milliseconds since the epoch. */
   readonly notBefore: number;
   readonly notAfter: number;
   /** Whether this is an X.509 v3 certificate. Earlier versions have no extensions. */
@@ -63,7 +63,7 @@ export function parseCertificate(raw: Buffer): ParsedCertificate {
 const RSA = oid('1.2.840.113549.1.1.1');
 const ECDSA = oid('1.2.840.10045.2.1');
 const ED25519 = oid('1.3.101.112');
-/** P-224, P-256, P-384 and P-521. */
+/** The supported elliptic curves: P-224, P-256, P-384 and P-521. */
 const CURVES = ['1.3.132.0.33', '1.2.840.10045.3.1.7', '1.3.132.0.34', '1.3.132.0.35'].map(oid);
 
 function keyOf(info: DerItem | undefined) {
@@ -89,7 +89,7 @@ function keyOf(info: DerItem | undefined) {
   } as const;
 }
 
-/** RSA and ECDSA with SHA-256, SHA-384 and SHA-512. */
+/** Accepted signature algorithms: RSA and ECDSA with SHA-256, SHA-384 or SHA-512, and Ed25519. */
 const SIGNATURES = [
   ...[11, 12, 13].map((hash) => oid(`1.2.840.113549.1.1.${hash}`)),
   ...[2, 3, 4].map((hash) => oid(`1.2.840.10045.4.3.${hash}`)),
@@ -129,7 +129,7 @@ function fromBmp(bytes: Buffer): string {
   return Buffer.from(bytes).swap16().toString('utf16le').replace(/\0$/, '');
 }
 
-/** The last value of each attribute of a name. */
+/** Returns the attributes of a distinguished name. Of repeated attributes, the last one wins. */
 function attributesOf(name: DerItem | undefined): ReadonlyMap<string, string> {
   const attributes = new Map<string, string>();
   for (const { encoded } of sequenceOf(name).flatMap(inside)) {
@@ -143,7 +143,10 @@ function attributesOf(name: DerItem | undefined): ReadonlyMap<string, string> {
   return attributes;
 }
 
-/** Go also takes an offset from UTC, and a two-digit year without seconds. */
+/**
+ * Parses a certificate's time into milliseconds since the epoch. As in Go, the time may have an
+ * offset from UTC, and a UTCTime may omit the seconds.
+ */
 function timeOf(item: DerItem | undefined): number {
   let text = item?.content.toString('latin1') ?? '';
   if (item?.tag === Tag.UTC_TIME) {
@@ -152,7 +155,7 @@ function timeOf(item: DerItem | undefined): number {
   const parts = /^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(Z|[+-](?!0000)\d{4})$/.exec(text) ?? [];
   const local = `${parts.slice(1, 4).join('-')}T${parts.slice(4, 7).join(':')}`;
   const ms = Date.parse(local + parts[7]?.replace(/\d\d$/, ':$&'));
-  // `Date` would take 30 February for a day in March.
+  // Check the round trip, because `Date` would roll an invalid date such as 30 February over.
   if (Number.isNaN(ms) || new Date(`${local}Z`).toJSON() !== `${local}.000Z`) {
     throw new DerError('malformed time');
   }

@@ -1,6 +1,6 @@
 /**
- * Certificate policies along a path (RFC 5280, 6.1). etcd asks for no particular policy, so of the
- * policy tree only the deepest level is kept.
+ * Validates the certificate policies along a path (RFC 5280, 6.1). Only the deepest level of the
+ * policy tree is kept, because etcd requires no particular policy.
  */
 
 import { oid } from './der-cursor.ts';
@@ -8,7 +8,7 @@ import type { ParsedCertificate } from './parsed-certificate.ts';
 
 const ANY = oid('2.5.29.32.0');
 
-/** `path` begins with the leaf, and lacks the trusted certificate. */
+/** Whether `path` meets its policy constraints. It starts at the leaf and omits the trusted CA. */
 export function hasValidPolicies(path: readonly ParsedCertificate[]): boolean {
   const [leaf, ...cas] = path;
   if (leaf === undefined) return true;

@@ -16,7 +16,10 @@ import { HandshakeRecording } from './handshake-recording.ts';
 import { tapped } from './tapped-socket.ts';
 import { loadCertificate } from './x509.ts';
 
-/** The peer's certificates. Safety: the handshake proves only that it holds the first one's key. */
+/**
+ * The peer's certificates, leaf first. Safety: the handshake proves only that the peer holds the
+ * leaf's key.
+ */
 export type Presented = readonly [X509Certificate, ...X509Certificate[]];
 
 /** Whether this Node leaks certificate chains. Null until a peer sends one. Tests override it. */
@@ -34,7 +37,10 @@ export function acceptTls(raw: Socket, options: TLSSocketOptions): TLSSocket {
     : secure(raw);
 }
 
-/** `tls.connect` that accepts any server. `takePresented` and a verification must follow. */
+/**
+ * Like `tls.connect`, but accepts any server. The caller must then get the certificates from
+ * `takePresented` and verify them.
+ */
 export function connectTls(options: ConnectionOptions): TLSSocket {
   const unverified = { ...options, rejectUnauthorized: false };
   if (!thisNode.leaksChains) return connect(unverified);
@@ -73,17 +79,20 @@ function recorded(
 /** Returns the peer's certificates, or null if it sent none. Call it once, after the handshake. */
 export function takePresented(socket: TLSSocket): Presented | null {
   const recording = recordings.get(socket)?.();
-  // Safety: a resumed session remembers the leaf, but not what was sent with it.
+  // Safety: a resumed session has only the leaf certificate, without the rest of the chain.
   if (socket.isSessionReused()) return null;
   const sent = recording?.certificates(socket.getCipher().standardName) ?? null;
   if (sent === null) return fromNode(socket);
   const [leaf, ...rest] = sent.map(loadCertificate);
-  // Safety: the recorded leaf must be the one that OpenSSL verified the handshake's signature with.
+  // Safety: the recorded leaf must be the certificate whose key signed the handshake.
   const proven: Buffer | undefined = socket.getPeerCertificate().raw;
   return leaf !== undefined && proven?.equals(leaf.raw) ? [leaf, ...rest] : null;
 }
 
-/** On a socket's certificate, `issuerCertificate` is merely the next one that was sent. */
+/**
+ * Reads the peer's chain through Node's API. Here `issuerCertificate` is merely the next
+ * certificate that the peer sent, and need not be the issuer.
+ */
 function fromNode(socket: TLSSocket): Presented | null {
   const leaf = socket.getPeerX509Certificate();
   if (leaf === undefined) return null;

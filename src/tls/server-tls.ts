@@ -37,9 +37,9 @@ export interface ServerTlsOptions {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly fairQueue: Pick<FairQueue, 'waitForHandshake' | 'afterPoll'>;
-  /** Milliseconds since the epoch. */
+  /** Returns the current time in milliseconds since the epoch. */
   readonly now: () => number;
-  /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
+  /** The DNS resolver for `checksSource`. Without one, only a certificate's IP addresses match. */
   readonly resolver?: Resolver;
   readonly handshakeMsMax?: number;
   readonly handshakesMax?: number;
@@ -48,7 +48,10 @@ export interface ServerTlsOptions {
 /** The ALPN protocols to offer, in order of preference. */
 export type Protocols = readonly ('http/1.1' | 'h2')[];
 
-/** `commonName` is the client certificate's if client cert auth is enabled, and otherwise ''. */
+/**
+ * Called after a successful handshake. `commonName` comes from the client's certificate, and is ''
+ * unless client cert auth is enabled.
+ */
 type OnSecure = (socket: TLSSocket, commonName: string) => void;
 
 interface PendingHello extends QueuedClient {
@@ -66,7 +69,7 @@ export class ServerTls {
   readonly #inFlight = new Set<Handshake>();
   /**
    * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
-   * to have timed out, whereas in FIFO order they all would.
+   * to have timed out, whereas in FIFO order every client would time out.
    *
    * Invariant: the fair queue holds one time slice for this list while it is not empty.
    */
@@ -165,8 +168,8 @@ export class ServerTls {
     const [cert] = presented;
     const invalid = chainProblem(presented, { trust, role: 'client', nowMs: now() });
     if (invalid !== null) return invalid;
-    // Once OpenSSL has tried a wrong issuer, Node fails the handshake or not, depending on whether
-    // its last messages have already arrived. Refuse consistently instead.
+    // If OpenSSL tried the wrong issuer, whether Node fails the handshake depends on when the last
+    // handshake messages arrive. Always refuse such a client, so that the result is consistent.
     if (openSslVerifyError(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;

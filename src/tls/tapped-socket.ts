@@ -9,7 +9,10 @@ import type { TLSSocket } from 'node:tls';
 
 const transports = new WeakMap<Socket, Socket>();
 
-/** Socket members forwarded to the raw socket. Shared, so all tapped sockets have one V8 shape. */
+/**
+ * The properties and methods that a tapped socket forwards to its raw socket. The descriptors are
+ * shared, so that all tapped sockets have the same V8 shape.
+ */
 const FORWARDED: PropertyDescriptorMap = {};
 for (const side of ['local', 'remote'] as const) {
   for (const name of [`${side}Address`, `${side}Port`, `${side}Family`] as const) {
@@ -74,7 +77,7 @@ function recordSplitter(): (chunk: Buffer) => Iterable<Buffer> {
   return function* (chunk) {
     for (let at = 0; at < chunk.length; ) {
       if (seen < header.length) chunk.copy(header, seen, at);
-      // With an incomplete header this length is wrong, but harmless: the chunk ends before it.
+      // `length` is wrong while the header is incomplete, but the chunk then ends first anyway.
       const length = header.length + header.readUInt16BE(3);
       const part = chunk.subarray(at, at + length - seen);
       at += part.length;

@@ -1,4 +1,4 @@
-/** Sets of trusted CAs: those of a bundle, and those of the system. */
+/** Loads sets of trusted CAs from a PEM bundle or from the system's trust store. */
 
 import { X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
@@ -55,8 +55,9 @@ export class Trust {
   }
 
   /**
-   * Returns the chain to send for `cert`. OpenSSL sends the whole file, or completes a lone leaf by
-   * matching CA subjects. If several CAs share a subject, this selects the actual signers.
+   * Returns the chain to send for `cert`. OpenSSL sends the whole file or, if the file has only a
+   * leaf, adds CAs by subject name. That is ambiguous if several CAs share a subject, so this
+   * method then selects the CAs that actually signed the chain.
    */
   toPresent(cert: string): string {
     const [leaf, ...rest] = certificatesIn(readPem(cert).blocks);
@@ -75,7 +76,7 @@ export class Trust {
   }
 }
 
-/** The certificates among `blocks`, each in PEM as `tls.rootCertificates` has them. */
+/** Returns the certificates among `blocks`, in the PEM format of `tls.rootCertificates`. */
 export function certificatesIn(blocks: readonly PemBlock[]): readonly string[] {
   return blocks
     .filter(({ label }) => label === 'CERTIFICATE')
@@ -109,7 +110,7 @@ function systemCertificates(role: 'server' | 'client'): readonly string[] {
   const directories = directory ? directory.split(delimiter) : SYSTEM_DIRECTORIES;
   const paths = new Set([...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)]);
   const found = [...paths].flatMap(bundledCertificates);
-  // Safety: Node's CAs vouch for servers only, never for the clients of a member.
+  // Safety: a server never trusts Node's own CAs to verify its clients.
   if (role === 'server') return found;
   const hasNoStore = found.length === 0 && !file && !directory;
   return [
@@ -119,7 +120,7 @@ function systemCertificates(role: 'server' | 'client'): readonly string[] {
   ];
 }
 
-/** macOS and Windows keep their CAs outside files. Node reads them from 22.15 on. */
+/** Returns the CAs in the macOS or Windows certificate store. This needs Node 22.15 or later. */
 function keychain(): readonly string[] {
   if (process.platform !== 'darwin' && process.platform !== 'win32') return [];
   const node = tls as { getCACertificates?: (type: 'system') => string[] };

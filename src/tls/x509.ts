@@ -116,7 +116,10 @@ export function derOid(dotted: string): Buffer {
 
 const CRL = 'X509 CRL';
 
-/** The serials of all lists in a DER or PEM file, as `serialKey` writes them. Throws `DerError`. */
+/**
+ * Returns the revoked serial numbers of all CRLs in a DER or PEM file, formatted by `serialKey`.
+ * Throws `DerError` if the file is malformed.
+ */
 export function revokedSerials(file: Buffer): ReadonlySet<string> {
   const { blocks: all, damaged } = readPem(file);
   const blocks = all.filter(({ label }) => label === CRL).map(({ bytes }) => bytes);
@@ -133,7 +136,7 @@ export function revokedSerials(file: Buffer): ReadonlySet<string> {
   }
 }
 
-/** Hex without leading zeros, in whole bytes: how Go prints a serial number. */
+/** Formats a serial number as Go prints it: in hex, without leading zero bytes. */
 export function serialKey(hex: string): string {
   const digits = hex.toLowerCase().replace(/^(00)+(?=..)/, '');
   return digits.length % 2 === 0 ? digits : `0${digits}`;
@@ -196,7 +199,7 @@ export function makeSelfSigned(hosts: readonly string[], years: number, nowMs: n
   const own = newSubject(name('2.5.4.10', 'etcd'));
   const notAfterMs = nowMs + years * YEAR_MS;
   const cert = signCertificate(own, own, { hash: 'sha512', notBeforeMs: nowMs, notAfterMs }, [
-    // digitalSignature, keyEncipherment, cRLSign.
+    // The bits allow digitalSignature, keyEncipherment and cRLSign.
     keyUsage(1, 0b1010_0010),
     extension('2.5.29.37', der(Tag.SEQUENCE, derOid(SERVER_AUTH))),
     extension('2.5.29.19', der(Tag.SEQUENCE, TRUE), TRUE),
@@ -208,16 +211,16 @@ export function makeSelfSigned(hosts: readonly string[], years: number, nowMs: n
 }
 
 export interface Authority extends PemPair {
-  /** A certificate for both a server and a client. It expires with the CA. */
+  /** Issues a certificate for both server and client auth, which expires when the CA does. */
   issue(commonName: string, hosts: readonly string[]): PemPair;
 }
 
 /**
- * A CA for the test kit and the lab. It and its leaves have the key usages and key identifiers that
- * OpenSSL's strict mode demands, which Python turns on from 3.13.
+ * Creates a CA for the test kit and the lab. All its certificates have the key usages and key
+ * identifiers required by OpenSSL's strict mode, which is the default from Python 3.13 on.
  */
 export function makeAuthority(commonName: string, years: number, nowMs: number): Authority {
-  // The clock of a client in a container or virtual machine may be behind.
+  // Backdate the certificates, because a client's clock in a container or VM may be behind.
   const notBeforeMs = nowMs - DAY_MS;
   const terms = { hash: 'sha256', notBeforeMs, notAfterMs: nowMs + years * YEAR_MS } as const;
   const ca = newSubject(name('2.5.4.3', commonName));
@@ -226,14 +229,14 @@ export function makeAuthority(commonName: string, years: number, nowMs: number):
     key: own.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
   });
   return {
-    // keyCertSign, cRLSign.
+    // The CA's key usage bits allow keyCertSign and cRLSign.
     ...pairOf(ca, [
       keyUsage(1, 0b0000_0110),
       extension('2.5.29.19', der(Tag.SEQUENCE, TRUE), TRUE),
     ]),
     issue: (leafName, hosts) =>
       pairOf(newSubject(name('2.5.4.3', leafName)), [
-        // digitalSignature.
+        // The bit allows digitalSignature.
         keyUsage(7, 0b1000_0000),
         extension('2.5.29.37', der(Tag.SEQUENCE, derOid(SERVER_AUTH), derOid(CLIENT_AUTH))),
         extension('2.5.29.19', der(Tag.SEQUENCE), TRUE),

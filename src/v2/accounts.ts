@@ -12,17 +12,17 @@ import type { Replication } from './replication.ts';
 import { KeyError, type KeyErrorKind } from './store/errors.ts';
 import { AUTH, nameOf } from './store/node.ts';
 
-/** Go distinguishes a missing list from an empty one in its responses. */
+/** A list of names. `null` and `[]` are distinct, because they differ in etcd's responses. */
 export type Names = readonly string[] | null;
 
 export interface User {
   readonly user: string;
-  /** The bcrypt hash; in a request, the password. */
+  /** The bcrypt hash for a stored user, or the plaintext password in a request. */
   readonly password: string;
   readonly roles: Names;
 }
 
-/** Keys, or prefixes that end with `*`. */
+/** The keys that a role may read and write. A pattern that ends with `*` matches a prefix. */
 export interface Patterns {
   readonly read: Names;
   readonly write: Names;

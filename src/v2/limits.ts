@@ -5,7 +5,7 @@ import { withinMemory } from '../base/memory-limit.ts';
 const MIB = 1024 * 1024;
 
 export const v2Limits = {
-  /** Size of the store as JSON. With the history it must fit a 64 MiB Raft snapshot message. */
+  /** The store's maximum size as JSON. Store and history must fit a 64 MiB snapshot message. */
   storeBytesMax: 32 * MIB,
   /** etcd: how many indexes back `waitIndex` can reach. */
   historyEventsMax: 1000,
@@ -13,14 +13,14 @@ export const v2Limits = {
   keyBytesMax: 4096,
   keyDepthMax: 64,
   formFieldsMax: 100,
-  /** Body of a request for members, users or roles, and the stored size of one user or role. */
+  /** The maximum size of a members, users or roles request body, and of a stored user or role. */
   jsonBytesMax: 64 * 1024,
-  /** Open `wait=true` requests on one member. */
+  /** The most `wait=true` requests that may be open on one member. */
   waitsMax: 10_000,
-  /** Writes that one member has proposed and not yet applied. */
+  /** The most writes that one member may have proposed and not yet applied. */
   pendingWritesMax: 5000,
   pendingBytesMax: withinMemory(64 * MIB, 1 / 8),
-  /** Bytes of writes that may queue behind the row deletions of a large directory. */
+  /** The most bytes of writes that may queue while a large directory's rows are being deleted. */
   backlogBytesMax: 16 * MIB,
   /** Listings above this size are rendered one at a time, in chunks of this size. */
   chunkBytes: 64 * 1024,

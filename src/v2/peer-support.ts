@@ -1,4 +1,4 @@
-/** Which members keep the v2 store, as they last reported on their peer `/version` endpoint. */
+/** Tracks which members keep the v2 store, by asking their peer `/version` endpoint. */
 
 import type { MemberId } from '../base/types.ts';
 import { lacksV2 } from '../base/version.ts';
@@ -8,9 +8,12 @@ import type { PeerAddress } from '../raft/peers.ts';
 import type { ReplicaStatus } from '../replica/roles.ts';
 import type { Store } from './store/store.ts';
 
-/** What a member of this implementation reports about its store. */
+/** The state of its v2 store that an etcd-node member reports to its peers. */
 type StoreStatus = 'data' | 'empty' | 'incomplete';
-/** `go`: etcd up to 3.5. `none`: a later etcd, or etcd-node without v2. `unknown`: never seen. */
+/**
+ * A peer's v2 support. `go` is etcd up to 3.5, `none` is a later etcd or an etcd-node without v2,
+ * and `unknown` is a peer whose support is not known.
+ */
 type Support = StoreStatus | 'go' | 'none' | 'unknown';
 
 const TIMEOUT_MS = 1000;

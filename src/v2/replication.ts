@@ -47,14 +47,14 @@ export class Replication {
     this.#support = new PeerSupport(replica, peers);
   }
 
-  /** Do not keep the result across an await: a snapshot replaces the store. */
+  /** The current v2 store. Do not keep it across an await, because a snapshot replaces it. */
   get store(): Store {
     const { v2 } = this.#replica.view();
     assert(v2 instanceof Store, 'the replica was opened with the v2 backend');
     return v2;
   }
 
-  /** Returns the store, but throws if it is incomplete, which would otherwise look empty. */
+  /** Returns the store, or throws if it is incomplete. An incomplete store would look empty. */
   get completeStore(): Store {
     if (this.store.missedUpTo > 0) throw unavailable(INCOMPLETE);
     return this.store;
@@ -65,14 +65,15 @@ export class Replication {
     if (this.store.missedUpTo > 0) await this.#prepare();
   }
 
-  /** For quorum reads. Unlike etcd's, they add no entry to the log. */
+  /** Waits until a quorum read may be served. Unlike in etcd, this adds no entry to the log. */
   readBarrier(): Promise<void> {
     return this.#replica.readBarrier();
   }
 
   /**
-   * Unix nanoseconds for a TTL. The digits below a millisecond count up and include part of the
-   * member id, because Go members expire keys with equal times in an unspecified order.
+   * Returns the time from which a TTL counts, in Unix nanoseconds. The sub-millisecond digits hold
+   * a counter and part of the member ID to avoid ties, because Go members expire keys with equal
+   * times in an unspecified order.
    */
   timestamp(): bigint {
     const now = this.#nowNs();
@@ -131,7 +132,7 @@ export class Replication {
     if (next.expires > time) return;
     this.#refreshInBackground();
     if (!isLeader && this.#support.of(lead) !== 'incomplete') return;
-    // An entry in etcd 3.4's v2 format would crash an etcd 3.6 member, so rule those out first.
+    // An entry in etcd 3.4's v2 format would crash etcd 3.6, so check for such members first.
     if (!this.#isPrivate && (!this.#support.isCurrent || this.#obstacle() !== null)) return;
     this.#isExpiring = true;
     try {

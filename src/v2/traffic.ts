@@ -63,7 +63,10 @@ export class Traffic {
     };
   }
 
-  /** Latency is the time from an append to the follower's next response, in milliseconds. */
+  /**
+   * Returns a follower's statistics. Latency is the time in milliseconds from an append to the
+   * follower's next response.
+   */
   followerStats(id: MemberId): object {
     const { success, fail, samples, sum, squares, current, minimum, maximum } = this.#follower(id);
     const average = sum / (samples || 1);

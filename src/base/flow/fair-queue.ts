@@ -32,22 +32,25 @@ interface QueuedWork {
   readonly work: () => void;
 }
 
-/** The most that a slice is charged, so that a connection does not pay for a process pause. */
+/** Caps the time charged for one slice, so that a connection does not pay for a process pause. */
 const CHARGED_MS_MAX = 0.25;
-/** The most that a step of a handshake is charged, so that a process pause does not count. */
+/** Caps the time charged for one handshake step, so that a process pause does not count. */
 const HANDSHAKE_CHARGED_MS_MAX = 50;
 
 export class FairQueue {
   readonly #clock: Pick<Clock, 'monotonic' | 'defer'>;
-  /** Sorted by virtual finish time, with ties in arrival order. */
+  /** The queued work, sorted by virtual finish time, with ties in arrival order. */
   readonly #entries: QueuedWork[] = [];
   readonly #handshakes: (() => void)[] = [];
-  /** The time that connections get before the next handshake. It is negative if they overran. */
+  /**
+   * The time owed to established connections before the next TLS handshake may run. It is negative
+   * if they have used more than their share.
+   */
   #owedMs = 0;
   #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
-  /** When an iteration first ended with the current budget spent, or `null` if none has. */
+  /** When an event loop iteration first ended with this time budget used up; `null` until then. */
   #spentMs: number | null = null;
   #hasAccepted = false;
 

@@ -24,7 +24,7 @@ interface Holder {
 export class MemoryBudget {
   readonly #options: BudgetOptions;
   #bytes = 0;
-  /** Ordered by last progress, oldest first. */
+  /** The requests that hold memory, ordered by their last progress, oldest first. */
   readonly #holders = new Set<Holder>();
 
   constructor(options: BudgetOptions) {
@@ -36,8 +36,8 @@ export class MemoryBudget {
   }
 
   /**
-   * Adds a holder, which reports the bytes it holds to the returned function, and 0 to release
-   * them. `onEvicted` is called on eviction, possibly from within that function.
+   * Registers a request with the budget. Returns a function that sets how many bytes the request
+   * holds; 0 releases them. `onEvicted` is called on eviction, possibly from within that function.
    */
   share(onEvicted: () => void): (bytes: number) => void {
     const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };

@@ -23,7 +23,7 @@ export class OverloadQueue<T extends QueuedClient> {
   #overloadTurnsLeft = 0;
   #turnsSinceOldest = 0;
 
-  /** `usualOrder` applies while no client leaves. */
+  /** `usualOrder` is the order in which clients are served when there is no overload. */
   constructor(usualOrder: 'oldest first' | 'newest first') {
     this.#usualOrder = usualOrder;
   }

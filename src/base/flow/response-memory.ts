@@ -20,7 +20,10 @@ const UNRESERVED_BYTES_MAX = 1024;
 /** Once more than this fraction of a budget is in use, streams buffer as little as they can. */
 const TIGHT_SHARE = 1 / 4;
 const LOGGED_PATH_LENGTH_MAX = 200;
-/** A client that sends input this long after it stopped reading a stream is not paused. */
+/**
+ * A client counts as active, not paused, if it sends input at least this long after it stopped
+ * reading a stream.
+ */
 const SIGN_OF_LIFE_MS = 1000;
 
 export type ResetReason = 'stalled' | 'overflow';
@@ -98,7 +101,7 @@ export class ResponseMemory {
     return this.isTight ? limits.streamTightBytesMax : limits.streamBufferedBytesMax;
   }
 
-  /** How many bytes one socket may buffer. They are copies, so connections cannot share them. */
+  /** How many bytes one socket may buffer. Each socket has its own copy of a shared response. */
   get socketBytesMax(): number {
     const share = Math.floor(limits.socketsBufferedBytes / (this.backedUp.size + 1));
     return Math.min(Math.max(share, limits.socketBufferBytes), limits.h2SendBufferBytesMax);
@@ -137,8 +140,8 @@ export class ResponseMemory {
     for (const { calls } of used.keys()) {
       for (const call of calls) {
         if (waiting.size === 0) return;
-        // These calls get the longer timeout: resetting a small response frees little memory, and a
-        // client cannot request the response to a write again.
+        // Small responses and writes get the longer timeout: resetting a small response frees
+        // little memory, and a client cannot request the response to a write again.
         const isKept = isSmall || call.kind === 'write';
         const stallMs = isKept ? limits.responseAbandonedMs : limits.responseStallMs;
         call.resetIfStalled(waiting, stallMs, sizeClass);
@@ -159,7 +162,7 @@ export class ConnectionAccount {
   #progressMs = 0;
   #inputMs = 0;
   readonly #reading = { askedMs: 0, atMs: Number.NEGATIVE_INFINITY };
-  /** When a queued response last left for the kernel, which may need seconds to deliver it. */
+  /** When a queued response was last handed to the kernel, which may take seconds to send it. */
   #respondedMs = Number.NEGATIVE_INFINITY;
   #downloads = 0;
   #isClosed = false;
@@ -185,7 +188,10 @@ export class ConnectionAccount {
     return this.#inputMs;
   }
 
-  /** The oldest response that the client is reading: when it was requested, and last read. */
+  /**
+   * When the client requested the oldest response that it is reading (`askedMs`), and when it last
+   * read from that response (`atMs`).
+   */
   get reading(): { readonly askedMs: number; readonly atMs: number } {
     return this.#reading;
   }
@@ -276,14 +282,14 @@ export class ConnectionAccount {
 /** The connections that have a call waiting. `undefined` stands for in-process calls. */
 type Waiters = Pick<ReadonlySet<ConnectionAccount | undefined>, 'size' | 'has'>;
 
-/** A call's stream, or for HTTP/1.1 its connection. */
+/** The destination of a call's response: an HTTP/2 stream or an HTTP/1.1 connection. */
 export interface ResponseTarget {
   /** Whether this stream's flow-control window is used up. The client may still read others. */
   readonly isWindowClosed: boolean;
   reset(): void;
 }
 
-/** A piece that a transport has yet to send. */
+/** A chunk of a response that the transport has yet to send. */
 export interface Held {
   readonly piece: Uint8Array;
   readonly sizeClass: ResponseClass;
@@ -301,7 +307,10 @@ export class CallAccount {
   readonly #memory: ResponseMemory;
   readonly #target: ResponseTarget;
   readonly #askedMs: number;
-  /** The last admitted response's size class. Its pieces are charged to it in any encoding. */
+  /**
+   * The size class of the last admitted response. All pieces of that response are charged to this
+   * class, even if encoding changes their size.
+   */
   #admitted: ResponseClass | null = null;
   #reserved: { readonly sizeClass: ResponseClass; bytes: number; readonly isTurn: boolean } | null =
     null;
@@ -381,7 +390,8 @@ export class CallAccount {
 
   /**
    * Queues the call for memory in the size class of `bytes`. Resolves when memory is granted, or
-   * the account is released or closed. Rejects a large request if too many request bytes wait.
+   * the account is released or closed. Rejects a large request if the waiting requests already use
+   * too much memory.
    */
   wait(bytes: number): Promise<void> {
     const sizeClass = this.#memory.classOf(bytes, this.kind);
@@ -483,8 +493,8 @@ export class CallAccount {
    */
   resetIfStalled(waiters: Waiters, stallMs: number, sizeClass?: ResponseClass): boolean {
     const { connection } = this;
-    // A paused client that blocks only its own calls gets the longer timeout. A client that still
-    // sends does not, because it may be a proxy or a program with several readers.
+    // A paused client gets the longer timeout if only its own calls wait for the memory. A client
+    // that still sends input gets the normal timeout: it may be a proxy, or have several readers.
     const isAlone = waiters.size === 1 && waiters.has(connection);
     // If the call was queued, its client may have stopped reading long before the response began.
     const stoppedMs = this.hasWaited ? this.#askedMs : this.#progressMs;
@@ -504,8 +514,9 @@ export class CallAccount {
     const { progressMs, reading } = this.connection;
     // With an open window, this response only waits behind others, so any read is progress.
     if (!this.#target.isWindowClosed) return Math.max(this.#progressMs, progressMs);
-    // A client may request several responses and read them in any order, so reading one is progress
-    // for all. Much later requests do not count, or polling would keep a forgotten stream alive.
+    // A client may read concurrent responses in any order, so reading another response counts as
+    // progress for this call. Responses requested much later do not count, or a polling client
+    // would keep a forgotten stream alive.
     const isAskedTogether = reading.askedMs < this.#progressMs + limits.responseStallMs;
     return isAskedTogether ? Math.max(this.#progressMs, reading.atMs) : this.#progressMs;
   }

@@ -67,7 +67,7 @@ export class SizeClass<Connection extends Holder> {
     if (!isShared) this.bytes += bytes;
     if (this.bytes < this.bytesMax) this.#largest = 0;
     if (bytes >= 0 || this.waiting.size === 0) return;
-    // The iteration also reaches the connections that `#admitNext` moves to the end.
+    // `#admitNext` moves a served connection to the end of the map, so this loop visits it again.
     for (const next of this.waiting.keys()) {
       if (this.bytes >= this.bytesMax) break;
       this.#admitNext(next);

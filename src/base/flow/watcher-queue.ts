@@ -1,6 +1,7 @@
 /**
- * The watchers of one stream that wait for memory for their next events. The stream has one place
- * in the queue of each size class. When its turn comes, one watcher gets the reserved memory.
+ * Queues a stream's watchers while they wait for the memory to send their next events. The stream
+ * has one place in the queue of each size class. When its turn comes, one watcher gets the reserved
+ * memory.
  *
  * Invariant: a watcher that was resumed for a turn reaches `leave`, which ends the turn.
  */
@@ -59,7 +60,7 @@ export class WatcherQueue<Watcher> {
       const [watcher] = waiting;
       if (watcher === undefined || !account.hasTurn) continue;
       waiting.delete(watcher);
-      // `leave` resolves this. The loop continues only after the watcher's response is charged.
+      // Wait until the watcher calls `leave`. Its response is charged before this loop continues.
       await new Promise<void>((end) => {
         place.turn = { watcher, end };
         this.#resume(watcher);

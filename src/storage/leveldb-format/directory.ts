@@ -1,7 +1,6 @@
 /**
- * Validates a LevelDB directory by reading its files, without changing any. This comes before
- * LevelDB opens it, because LevelDB skips what is damaged and then deletes the files that it no
- * longer knows.
+ * Validates a LevelDB directory without changing its files. The validation must run before LevelDB
+ * opens the directory, because LevelDB skips damaged records and then deletes unreferenced files.
  */
 
 import { join } from 'node:path';
@@ -61,7 +60,7 @@ export async function readManifest(directory: string): Promise<Manifest> {
   const names = new Set(await systemDisk.list(directory));
   const hasFiles = ({ runs, logNumber }: Manifest): boolean =>
     names.has(logPath('', logNumber)) && runs.flat().every((table) => names.has(tableName(table)));
-  // LevelDB writes the first two records when it opens the database, so they are always kept.
+  // Never drop the MANIFEST's first two records, which LevelDB writes when it opens the database.
   if (hasFiles(manifest) || records.length <= 2) return manifest;
   // Try without the last record. LevelDB appends a record before it syncs the directory, so a power
   // loss can lose the new files. In that case the files that they replace still exist.

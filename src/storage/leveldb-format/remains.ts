@@ -1,6 +1,7 @@
 /**
  * Reads what is left of damaged LevelDB tables. A put is returned if its block or its record passes
- * its checksum. It may be outdated, since a newer version may be lost: digests have to confirm it.
+ * a checksum. The caller must check the result against the digests, because a newer version of the
+ * key may be lost.
  */
 
 import { crc32c } from '../../base/bytes.ts';
@@ -50,7 +51,10 @@ export async function* remainsOf(
   if (decoder.entries.length > 0) yield decoder.take();
 }
 
-/** Salvages a block that fails its checksum. Deletions pass unchecked: they can only hide rows. */
+/**
+ * Salvages entries from a block that fails its checksum. Deletions are accepted without a check,
+ * because a wrong deletion can only hide a row.
+ */
 function rescue(block: Buffer, range: EntryRange, target: Entries): void {
   const end = block.length - TRAILER_BYTES + 1;
   undoBitFlip(block, end);

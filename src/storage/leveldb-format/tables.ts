@@ -113,7 +113,9 @@ export async function verifyTable(
   await pace?.(file.bytes);
 }
 
-/** The minimum number of consecutive entries from one source that are yielded without copying. */
+/**
+ * Consecutive entries from one source are yielded without copying if there are this many or more.
+ */
 const ZERO_COPY_ENTRIES_MIN = 256;
 
 /** The cursor with the smallest key. Among equal keys, the newest version wins. */
@@ -271,7 +273,7 @@ export class BlockIndex {
 /** A raw block, possibly compressed, with its trailer. */
 interface Block {
   readonly bytes: Buffer;
-  /** True if all its keys are known to be in the range, so they need no bounds check. */
+  /** Whether all keys of the block are known to be in the range, and so need no bounds check. */
   readonly isInside: boolean;
 }
 

@@ -22,7 +22,7 @@ import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './tables.ts';
 const TABLE_BYTES = 8 * 1024 * 1024;
 /** Target size of a block. Reading one row costs reading its whole block. */
 const BLOCK_BYTES = 8 * 1024;
-/** Few tables are written at once, because WAL syncs queue behind these writes. */
+/** The most tables written concurrently. It is low because WAL syncs queue behind these writes. */
 const TABLES_AT_ONCE = 2;
 /** The number of entries between two restart points. LevelDB searches these entries linearly. */
 const RESTART_ENTRIES = 16;

@@ -77,8 +77,9 @@ export function createV2Api(context: Context): V2Api {
 }
 
 /**
- * Returns a test of whether the client has given up. A client that has half-closed its connection
- * may still read the response, so that counts only after half an election timeout.
+ * Returns a function that reports whether the client has given up. A client may half-close its
+ * connection and still read the response, so a half-close counts only once the request is half an
+ * election timeout old.
  */
 function watchClient({ clock, config }: Context, { client, response }: Exchange): () => boolean {
   const patientUntilMs = clock.monotonic() + config.electionTimeout / 2;

@@ -1,4 +1,4 @@
-/** `/v2/auth`, and the permission checks of v2 auth for the other endpoints. */
+/** Serves `/v2/auth`, and checks v2 permissions for the other endpoints. */
 
 import { errors } from '../../base/errors.ts';
 import { JSON_TYPE } from '../../server/http/http-exchange.ts';
@@ -38,7 +38,7 @@ export async function mayAccessKey(
 ): Promise<boolean> {
   const user = await userOf(accounts, call);
   if (user === null && call.request.headers.authorization) return false;
-  // etcd: only for guests does an exact key also allow a recursive request.
+  // etcd: a user's recursive request needs a prefix pattern, but a guest's may match an exact key.
   const needsPrefix = recursive && user !== null;
   const allows = (pattern: string): boolean =>
     pattern.endsWith('*')
@@ -87,7 +87,7 @@ export class AuthEndpoints {
         'user' in found ? withRoles(found, (role) => accounts.findRole(role)) : found,
       );
       items.push(text);
-      // Every user repeats its roles, so the list can be far larger than the store.
+      // Limit the size: each user's entry embeds its roles, so the list can far exceed the store.
       bytes += text.length;
       if (bytes > v2Limits.storeBytesMax) {
         throw new HttpError(500, `The list is larger than ${v2Limits.storeBytesMax} bytes.`);
@@ -127,7 +127,7 @@ export class AuthEndpoints {
     const { roles } = await (creates
       ? accounts.createUser(given, call)
       : accounts.updateUser(given, grant, revoke, call));
-    // etcd: a user that is created with roles gets 200.
+    // etcd: creating a user with roles responds with 200 instead of 201.
     respondJson(call, creates && !hasRoles ? 201 : 200, { user: name, roles });
   }
 

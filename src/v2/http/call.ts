@@ -24,7 +24,7 @@ export class HttpError extends Error {
   }
 }
 
-/** JSON with the characters escaped that Go escapes. */
+/** Serializes to JSON, and escapes the same characters as Go's encoder. */
 export function toJson(value: unknown): string {
   let json = JSON.stringify(value);
   if (!/[<>&\u2028\u2029]/.test(json)) return json;
@@ -84,7 +84,10 @@ export function basicCredentials({ request }: Exchange): { name: string; passwor
 
 const INVALID_JSON = 'Invalid JSON in request body.';
 
-/** A JSON object of a request. As in Go, names ignore case and `null` counts as absent. */
+/**
+ * Reads fields from a request's JSON object. As in Go, field names are case-insensitive, and `null`
+ * counts as absent.
+ */
 export class JsonFields {
   readonly #fields: ReadonlyMap<string, unknown>;
 

@@ -1,4 +1,4 @@
-/** What the v2 endpoints get from the member. */
+/** Declares the parts of the member that the v2 endpoints depend on. */
 
 import type { Passwords } from '../../auth/token-provider.ts';
 import type { Boundary } from '../../base/boundary.ts';
@@ -20,7 +20,7 @@ export interface Context extends Pick<RuntimePorts, 'clock' | 'yieldToLoop'> {
   readonly replication: Replication;
   readonly passwords: Passwords;
   readonly traffic: Traffic;
-  /** Membership goes through the v3 methods, with their authorization and audit log. */
+  /** The v3 methods. Membership requests use them to get v3's authorization and audit log. */
   readonly methods: readonly Method[];
   readonly gate: RpcGate;
 }

@@ -1,4 +1,7 @@
-/** What `/v2/` responds without --enable-v2. Patroni prints the body, so it says what to change. */
+/**
+ * Responds to `/v2/` requests when --enable-v2 is off. The body explains how to fix the
+ * configuration, because Patroni prints it.
+ */
 
 import type { Log } from '../../log/log.ts';
 import type { V2Api } from '../../server/http/http.ts';

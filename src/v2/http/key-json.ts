@@ -48,7 +48,10 @@ export function listingBytes(top: Node, recursive: boolean, bytesMax: number): n
   return bytes;
 }
 
-/** Yields the response to a get in small parts, and '' after each step of sorting. */
+/**
+ * Yields the JSON response to a GET in small parts. During sorting it yields empty strings, so that
+ * the caller can pause.
+ */
 export function* listingJson(
   top: Node,
   request: Pick<KeyRequest, 'recursive' | 'sorted'>,
@@ -84,7 +87,10 @@ function* sortByPath(nodes: readonly Node[]): Generator<string, readonly Node[]>
   }
 }
 
-/** UTF-16 and UTF-8 sort alike unless both strings have code units from the surrogates up. */
+/**
+ * Compares strings in UTF-8 byte order. JavaScript's UTF-16 order differs from that only if both
+ * strings have code units of 0xD800 or above.
+ */
 function compareUtf8(a: string, b: string): number {
   const high = /[\ud800-\uffff]/;
   if (high.test(a) && high.test(b)) return Buffer.compare(Buffer.from(a), Buffer.from(b));

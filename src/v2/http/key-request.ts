@@ -20,7 +20,7 @@ type Form = ReadonlyMap<string, string>;
 
 const NS_PER_SECOND = 1_000_000_000n;
 
-/** `timestamp` returns the time from which a TTL counts. Throws `KeyError`. */
+/** Parses a request or throws `KeyError`. `timestamp` returns the time from which a TTL counts. */
 export function parseKeyRequest(call: Call, timestamp: () => bigint): KeyRequest {
   const { method } = call;
   const form = formOf(call);
@@ -72,7 +72,10 @@ export function parseKeyRequest(call: Call, timestamp: () => bigint): KeyRequest
   };
 }
 
-/** Enforces the key limits. Gets and deletes skip this, to reach any key that Go accepted. */
+/**
+ * Enforces the limits on keys. Gets and deletes skip this check, so that they work on any key
+ * written through a Go member.
+ */
 export function checkKey(key: string): void {
   const { keyBytesMax, keyDepthMax } = v2Limits;
   if (Buffer.byteLength(key) > keyBytesMax) {

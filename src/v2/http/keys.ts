@@ -1,4 +1,4 @@
-/** `/v2/keys`: reads and writes. Long polls are in `long-polls.ts`. */
+/** Serves reads and writes of `/v2/keys`. Long polls are in `long-polls.ts`. */
 
 import { errors } from '../../base/errors.ts';
 import { endResponse, writeCounted } from '../../server/http/http-exchange.ts';
@@ -58,7 +58,7 @@ export class Keys {
       throw tooLarge(config.maxRequestBytes);
     }
     const isBare = request.noValueOnSuccess && call.method !== 'DELETE';
-    // The response has the new value and the previous one.
+    // Reserve memory for the response, which contains both the new and the previous value.
     const previous = replication.store.tree.get(request.path)?.value ?? '';
     const bytes = isBare ? 0 : request.value.length + previous.length;
     call.account.kind = 'write';
@@ -103,7 +103,10 @@ export class Keys {
     }
   }
 
-  /** Sends a listing and returns 0. If the response budget is full, returns its size instead. */
+  /**
+   * Sends a listing and returns 0. If the response budget is full, sends nothing and returns the
+   * listing's estimated size.
+   */
   async #writeListing(call: Call, request: KeyRequest): Promise<number> {
     const { response, common, account } = call;
     const { replication, yieldToLoop, clock } = this.#context;

@@ -1,6 +1,6 @@
 /**
- * `GET /v2/keys?wait=true`, with or without `stream`. A poll holds only its position: a stream that
- * falls behind reads from the history, and is closed if the history has moved past it.
+ * Serves `GET /v2/keys?wait=true`, with or without `stream`. A poll buffers no events. A stream
+ * that falls behind reads from the event history, and is closed if its next event has been evicted.
  */
 
 import { ServerResponse } from 'node:http';
@@ -18,7 +18,7 @@ import { checkKey, type KeyRequest } from './key-request.ts';
 
 interface Poll {
   isOver: boolean;
-  /** Resolves whatever the poll is waiting for. */
+  /** Wakes the poll from its current wait. */
   interrupt: () => void;
 }
 
@@ -27,7 +27,10 @@ export class LongPolls {
   readonly #open = new Set<Poll>();
   #turn: Promise<void> = Promise.resolve();
   #isClosed = false;
-  /** Polls that get the same event share its text. The history keeps events, but not their text. */
+  /**
+   * Caches each event's JSON, so that polls share it. The reference is weak, so that an event in
+   * the history does not keep its JSON in memory.
+   */
   readonly #texts = new WeakMap<KeyEvent, WeakRef<Buffer>>();
 
   constructor(context: Context) {
@@ -125,7 +128,10 @@ export class LongPolls {
     return null;
   }
 
-  /** One event can wake every poll. They respond one by one, and yield to other work. */
+  /**
+   * Waits for this poll's turn to respond. One event can wake every poll, so polls respond one at a
+   * time and yield to other work.
+   */
   #takeTurn(): Promise<void> {
     this.#turn = this.#turn.then(this.#context.yieldToLoop);
     return this.#turn;

@@ -1,6 +1,6 @@
 /**
- * `/v2/members` and `/v2/machines`. They call the v3 Cluster service, so v3 auth applies as it does
- * over gRPC. A change also needs the v2 root role while v2 auth is enabled.
+ * Serves `/v2/members` and `/v2/machines`. Both call the v3 Cluster service, so v3 auth applies as
+ * it does over gRPC. A change also needs the v2 root role while v2 auth is enabled.
  */
 
 import { assert, must } from '../../base/assert.ts';

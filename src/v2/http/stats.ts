@@ -1,6 +1,6 @@
 /**
- * `/v2/stats/self` and `/v2/stats/leader`. They name members, so they need access to the member
- * list.
+ * Serves `/v2/stats/self` and `/v2/stats/leader`. The responses identify members, so the caller
+ * needs permission to list members.
  */
 
 import { hexId } from '../../base/types.ts';

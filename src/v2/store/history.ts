@@ -1,6 +1,6 @@
 /**
- * The recent events that `waitIndex` can return. Indexes that no client can wait for (refreshes,
- * members, users) have no event here, but count towards the length of the window as in etcd.
+ * Keeps the recent events that `waitIndex` can return. TTL refreshes and changes to members or
+ * users store no event, but as in etcd, their indexes count towards the history's length.
  */
 
 import { v2Limits } from '../limits.ts';
@@ -25,12 +25,12 @@ export class History {
     this.#bytes = stored.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  /** The oldest index that is still covered. */
+  /** The oldest v2 index that the history still covers. */
   get start(): number {
     return this.#start;
   }
 
-  /** Moves the window on to `index`. */
+  /** Records the event at `index`, if there is one, and drops old events beyond the limits. */
   add(index: number, event: KeyEvent | null): void {
     this.dropBefore(index - v2Limits.historyEventsMax + 1);
     if (event === null) return;

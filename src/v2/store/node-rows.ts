@@ -1,7 +1,7 @@
 /**
- * Stages the rows of nodes. Deleting those of a large directory takes most of a second, and every
- * entry behind it would wait. The tree answers all reads, so the rows may lag behind it until the
- * next flush.
+ * Stages the backend rows of v2 nodes through a queue. Without the queue, deleting a large
+ * directory's rows would block later entries for most of a second. All reads use the in-memory
+ * tree, so the rows may lag until the next flush.
  *
  * Invariant: rows change in the order of the calls.
  */
@@ -54,7 +54,9 @@ export class NodeRows implements RowBacklog {
     this.#queuedBytes += CHANGE_OVERHEAD_BYTES;
   }
 
-  /** Called after each entry. Drains the backlog if none is allowed or it is too large. */
+  /**
+   * Called after each entry. Stages the queued changes now if queueing is off or over its limit.
+   */
   *settle(): Steps<void> {
     while (!this.isEmpty && (!this.#isAllowed || this.#queuedBytes > v2Limits.backlogBytesMax)) {
       this.step();

@@ -7,7 +7,10 @@ export const KEYS = '/1';
 export const AUTH = '/2';
 export const NS_PER_MS = 1_000_000n;
 
-/** A write replaces the node, so a reader can hold it across turns. Only `children` changes. */
+/**
+ * A v2 file or directory. A write replaces the node instead of mutating it, so a reader may keep a
+ * node while writes continue. Only `children` is mutated.
+ */
 export interface Node {
   readonly path: string;
   readonly value: string;
@@ -15,11 +18,11 @@ export interface Node {
   readonly children: Map<string, Node> | null;
   readonly created: number;
   readonly modified: number;
-  /** Unix nanoseconds; 0 for no TTL. */
+  /** The expiry time in Unix nanoseconds; 0 if the node has no TTL. */
   readonly expires: bigint;
 }
 
-/** A node in etcd's JSON. `key` still has its top-level directory. */
+/** A node as it appears in etcd's JSON events. `key` includes the internal prefix, such as `/1`. */
 export interface EventNode {
   readonly key: string;
   readonly value?: string | undefined;
@@ -61,7 +64,7 @@ export function cleanPath(path: string): string {
   return /^[^/]|\/[/.]|\/$|^$/.test(path) ? posix.resolve('/', path) : path;
 }
 
-/** The parent of a top-level directory is ''. */
+/** Returns the parent's path, or '' for a top-level directory. */
 export function parentOf(path: string): string {
   return path.slice(0, path.lastIndexOf('/'));
 }

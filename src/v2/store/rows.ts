@@ -21,7 +21,7 @@ export interface Meta {
   readonly index: number;
   /** The oldest index that `waitIndex` accepts. */
   readonly historyStart: number;
-  /** The Raft index up to which this member may have missed v2 entries; 0 if it has all. */
+  /** The Raft index up to which this member may have missed v2 entries; 0 if it missed none. */
   readonly missedUpTo: Index;
 }
 
@@ -52,19 +52,22 @@ export function putNode(rows: RowWriter, node: Node): void {
   rows.put(nodeRow(node.path), Buffer.from(nodeJson(node)));
 }
 
-/** Passing the size saves a read of the backend for each key of a deleted directory. */
+/**
+ * Deletes a node's row. It passes the row's size along, which saves one backend read per key when a
+ * directory is deleted.
+ */
 export function deleteNode(rows: RowWriter, node: Node): void {
   rows.delete(nodeRow(node.path), Buffer.byteLength(nodeJson(node)));
 }
 
-/** Returns the size of the row. */
+/** Stages an event's row, and returns the row's size. */
 export function putEvent(rows: RowWriter, event: KeyEvent): number {
   const value = Buffer.from(JSON.stringify(event));
   rows.put(eventRow(event), value);
   return value.length;
 }
 
-/** Resolves with `null` if the rows hold no v2 store. */
+/** Loads the v2 store's contents from the rows, or resolves with `null` if there is no store. */
 export async function readRows(
   rows: Pick<Rows, 'walk'>,
   reader: RowReader,

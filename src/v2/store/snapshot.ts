@@ -63,7 +63,10 @@ function nodeHead({ path, created, modified, expires, value }: Node): string {
   );
 }
 
-/** Yields the rest of the root's JSON without recursion, as Go members accept any depth. */
+/**
+ * Yields the JSON of the root's descendants. It avoids recursion, because Go members accept keys of
+ * any depth.
+ */
 function* descendantsText(root: Node): Generator<string> {
   const open = [root.children?.values()];
   let separator = ',';
@@ -81,7 +84,10 @@ function* descendantsText(root: Node): Generator<string> {
   }
 }
 
-/** etcd finds events by their offset in a ring, so every index of the window needs one. */
+/**
+ * Yields the event history as JSON. etcd finds events by their offset in a ring buffer, so an index
+ * without an event gets a placeholder.
+ */
 function* historyText({ events, historyStart, index }: Contents): Generator<string> {
   const capacity = v2Limits.historyEventsMax;
   const size = index - historyStart + 1;
@@ -99,7 +105,10 @@ function* historyText({ events, historyStart, index }: Contents): Generator<stri
   yield ']}}';
 }
 
-/** Go decodes over the events it already has, so an omitted field would keep its old value. */
+/**
+ * Fills in an event's optional fields. Go decodes a snapshot into its existing event objects, so an
+ * omitted field would keep its old value.
+ */
 function withDefaults({ action, node, prevNode }: KeyEvent): object {
   const defaults = { value: null, dir: false, expiration: null, ttl: 0 };
   return {

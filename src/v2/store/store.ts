@@ -36,7 +36,7 @@ export interface Contents extends Meta {
 }
 
 export interface Outcome extends V2Outcome {
-  /** `null` for an entry that is not a write, or that an incomplete store skipped. */
+  /** The write's result; `null` if the entry is not a write, or an incomplete store skipped it. */
   readonly v2: KeyEvent | KeyError | null;
 }
 
@@ -89,7 +89,10 @@ export class Store implements V2State {
     return this.#index;
   }
 
-  /** See `Meta`. While it is not 0 the store is incomplete: it stays empty and is not served. */
+  /**
+   * The Raft index up to which v2 entries may be missing. Unless it is 0, the store is incomplete:
+   * it stays empty and is not served.
+   */
   get missedUpTo(): Index {
     return this.#missedUpTo;
   }
@@ -102,7 +105,10 @@ export class Store implements V2State {
     return [KEYS, `${AUTH}/users`].some((path) => (this.tree.get(path)?.children?.size ?? 0) > 0);
   }
 
-  /** Throws a `KeyError` that names the first part of the path that is missing or a file. */
+  /**
+   * Returns the node at `path`. Throws a `KeyError` that names the first path component that is
+   * missing, or is a file instead of a directory.
+   */
   get(path: string): Node {
     const node = this.tree.closest(path);
     if (node.path === path) return node;
@@ -112,7 +118,7 @@ export class Store implements V2State {
 
   clusterChanged(change: Parameters<V2State['clusterChanged']>[0]): void {
     this.#advance(null);
-    // etcd: a removal deletes one key and creates another.
+    // etcd: removing a member uses two v2 indexes, as it deletes one key and creates another.
     if (change === 'remove-node') this.#advance(null);
   }
 
@@ -150,9 +156,10 @@ export class Store implements V2State {
   }
 
   /**
-   * Applies ALIGN, which gives all members of a cluster without v2 data the same index, even those
-   * that missed entries. The proposer found the store empty at Raft index `emptyAt`. An entry uses
-   * at most two v2 indexes (a key and its expiry), so twice the Raft index is never a step back.
+   * Applies an ALIGN entry, which sets the same v2 index on all members of a cluster without v2
+   * data, even on members that missed entries. The proposer found the store empty at Raft index
+   * `emptyAt`. The new index, twice the Raft index, is never lower than the old one, because an
+   * entry uses at most two v2 indexes (a write and its expiry).
    */
   #align(emptyAt: Index, raftIndex: Index): void {
     if (!this.isEmpty || this.#missedUpTo > emptyAt) return;

@@ -29,7 +29,7 @@ export class Tree {
   readonly root: Node = newDirectory('', 0);
   readonly #expiring = new Heap(expiresEarlier, { canRemove: true });
   #bytes = 0;
-  /** While a view is open: the former children of each directory that has changed since. */
+  /** The original children of each directory changed during `withView`; null outside of it. */
   #preserved: Map<Node['children'], readonly Node[]> | null = null;
 
   constructor() {
@@ -60,7 +60,7 @@ export class Tree {
     return node;
   }
 
-  /** Lets `read` see the tree as it is now, however long it takes. One view at a time. */
+  /** Lets `read` see the tree as it is now, despite later writes. Only one view may be open. */
   async withView(read: (childrenAtStart: typeof childrenOf) => Promise<void>): Promise<void> {
     assert(this.#preserved === null, 'one view of the v2 tree is open at a time');
     const preserved = new Map<Node['children'], readonly Node[]>();

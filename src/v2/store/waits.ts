@@ -1,4 +1,4 @@
-/** The open `wait=true` requests of one member. Each is woken once. */
+/** Tracks a member's open `wait=true` requests, and wakes each one at most once. */
 
 import { isBelow, type KeyEvent, parentOf } from './node.ts';
 
@@ -10,13 +10,16 @@ export interface Watched {
 }
 
 interface Wait extends Watched {
-  /** Runs during apply, so it must only resolve a promise. `null`: the store was replaced. */
+  /**
+   * Called with the matching event, or with `null` if the store was replaced. It runs during apply,
+   * so it must only resolve a promise.
+   */
   readonly wake: (event: KeyEvent | null) => void;
 }
 
 /**
- * etcd: the history is matched more loosely than live events. It includes hidden keys, and a
- * deleted directory matches every path that starts with its name.
+ * Whether a past event matches a wait. etcd: past events match more loosely than live ones. Hidden
+ * keys are included, and a deleted directory matches every path that starts with its name.
  */
 export function matchesHistory({ path, recursive }: Watched, event: KeyEvent): boolean {
   const { key } = event.node;
@@ -24,7 +27,7 @@ export function matchesHistory({ path, recursive }: Watched, event: KeyEvent): b
   return removesDirectory(event) && path.startsWith(key);
 }
 
-/** Whether a wait that was open at the time would have received the event. */
+/** Whether `event` matches a wait by the rules for live events, as opposed to past ones. */
 export function matchesLive({ path, recursive }: Watched, event: KeyEvent): boolean {
   const { key } = event.node;
   if (isBelow(key, path)) return recursive && !key.includes('/_', path.length);
