@@ -1,4 +1,4 @@
-/** A Patroni lab from its start to its end, as the prompt and scenarios use it. */
+/** Starts, observes and stops one Patroni lab, for both the interactive prompt and scenarios. */
 
 import { setMaxListeners } from 'node:events';
 import { HAPROXY, startHaproxy } from './cluster/haproxy.ts';

@@ -1,6 +1,6 @@
 /**
- * Refuses operations that would have no effect. The kit tolerates them, but over HTTP a test would
- * see only a 200 and miss its mistake.
+ * Refuses control API operations that would have no effect. The test kit itself allows them, but
+ * over HTTP a test would see only status 200 and miss its mistake.
  */
 
 import type { Fault } from '../../base/fault.ts';
@@ -11,7 +11,7 @@ import type { EmbeddedEtcd } from '../embed/member.ts';
 import { SIZE } from '../embed/remote/schemas.ts';
 import { ControlError } from './errors.ts';
 
-/** The fields that are read here. The body has been validated against its route's schema. */
+/** The request body fields that these checks read. The body has passed schema validation. */
 interface Body {
   readonly duration?: string | number;
   readonly delay?: string | number;
@@ -29,7 +29,10 @@ const ADVANCE_HOURS_MAX = 48;
 /** A wait must time out before its HTTP request does. */
 const WAIT_MINUTES_MAX = 4;
 
-/** Throws if the operation would have no effect. `faults` lists what `heal` or `clear` ends. */
+/**
+ * Throws if the operation would have no effect. `faults` returns the faults that a `heal` or
+ * `clear` operation would remove.
+ */
 export function checkEffect(
   name: string,
   object: object,

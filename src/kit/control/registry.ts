@@ -1,4 +1,6 @@
-/** The objects that callers of the control API hold, by path. A store owns its links and faults. */
+/**
+ * Maps the control API's URL paths to stores and clusters, and to the links and faults they own.
+ */
 
 import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
@@ -9,7 +11,10 @@ import { checkEffect } from './checks.ts';
 import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
 
-/** Link and fault limits are per store or cluster. Inactive faults with hits can be evicted. */
+/**
+ * The maximum number of stores, and of links and faults per store or cluster. A cleared fault that
+ * was hit can be evicted to make room.
+ */
 type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
 
 /** A store or cluster. */

@@ -18,7 +18,7 @@ import type { EtcdOptions } from '../embed/options.ts';
 export interface OwnFlag<Value> {
   /** Whether the flag may be given without a value, which means `true`. */
   readonly isSwitch?: boolean;
-  /** `earlier` is the value so far of a flag that is repeated. */
+  /** Parses the flag's value. For a repeated flag, `earlier` is the result of the previous call. */
   parse(text: string, name: string, earlier?: Value): Value;
 }
 

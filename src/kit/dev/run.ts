@@ -28,7 +28,8 @@ export function run(words: readonly string[]): Promise<number> {
       if (orphaned.aborted) return stopped;
       const env = { ...process.env, ...variables };
       const code = await Promise.race([runChild(program, args, env, orphaned), stopped]);
-      // An unused cluster's order seed is not printed: stores from the control API have their own.
+      // Print the order seed only if the program used this cluster. Stores that it started through
+      // the control API have their own seeds.
       const wasUsed = !given.own.control || cluster.calls().length > 0;
       if (code !== 0 && wasUsed) stdio.err(orderSeedLine(cluster.orderSeed));
       return code;

@@ -1,4 +1,4 @@
-/** What `run` and `serve` share: their flags, a temporary cluster, and the variables for it. */
+/** Defines the common flags of `run` and `serve`, and starts their temporary cluster. */
 
 import { programName } from '../../base/program-name.ts';
 import { BEHAVIORS, type BehaviorName } from '../../config/behavior.ts';

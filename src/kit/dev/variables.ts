@@ -1,4 +1,4 @@
-/** The environment variables of `run` and `serve`, and the flags that add and omit them. */
+/** Builds the environment variables of `run` and `serve`, and parses `--env` and `--omit-env`. */
 
 import type { EtcdCluster } from '../embed/cluster.ts';
 import { type OwnFlag, UsageError } from './arguments.ts';

@@ -1,7 +1,7 @@
 /**
- * The clients that the test kit creates. They use the network like any other, but are also notified
- * directly of a reset, of the end of a fault, of members that are cut off, and of a lease that the
- * test made expire.
+ * Creates the test kit's clients. They use the network like any other client, but the kit also
+ * notifies them directly when the store is reset, a fault is cleared, a member is cut off, or the
+ * test expires a lease.
  */
 
 import type { Stop } from '../../base/ports.ts';
@@ -69,7 +69,7 @@ export class Clients {
     });
   }
 
-  /** Moves the clients away from the members with these URLs, as a stalled call would. */
+  /** Makes the clients fail over from the members at `urls`, as they would after a stalled call. */
   avoid(urls: readonly string[]): void {
     if (urls.length > 0) for (const avoid of [...this.#avoiders]) avoid(urls);
   }

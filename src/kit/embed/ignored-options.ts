@@ -18,7 +18,10 @@ export function warnOfIgnoredOptions(given: CallerOptions): void {
   warnOnce(given, (name, reason) => `option ${name} has no effect ${reason}`);
 }
 
-/** Like `warnOfIgnoredOptions`, but names command-line flags. Members do not warn again. */
+/**
+ * Like `warnOfIgnoredOptions`, but names command-line flags. Members that start later do not repeat
+ * these warnings.
+ */
 export function warnOfIgnoredFlags(settings: Plan['settings']): void {
   const asFlag = (word: string): string => {
     const flag = flagNames.find((name) => settingName(name) === word);

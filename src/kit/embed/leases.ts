@@ -36,7 +36,7 @@ interface Use {
   readonly renewedMs: Map<Holder, number>;
 }
 
-/** Revoked leases are swept when the map reaches twice its size after the last sweep, plus this. */
+/** Revoked leases are swept when the map grows to `STALE_MAX` + twice its size after a sweep. */
 const STALE_MAX = 1024;
 const REVOKES_AT_ONCE = 100;
 
@@ -47,7 +47,7 @@ export class LeaseHolders {
   readonly #uses = new Map<LeaseId, Use>();
   #sweepAt = STALE_MAX;
 
-  /** `onRenewal` is also called for a grant. */
+  /** `onRenewal` is called whenever a lease is granted or renewed. */
   constructor(
     clock: Pick<Clock, 'monotonic'>,
     exists: (id: LeaseId) => boolean,

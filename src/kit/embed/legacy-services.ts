@@ -1,4 +1,4 @@
-/** The deprecated `etcd.services`: the server's services under the names they first had. */
+/** Implements the deprecated `etcd.services`, which keeps the services' original names. */
 
 import type { StatusResponse } from '../../codec/gen/etcdserverpb.ts';
 import type { Member } from '../../member/member.ts';

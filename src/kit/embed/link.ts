@@ -1,4 +1,4 @@
-/** One client's own path to a member or cluster, with faults that affect no other client. */
+/** Implements links: proxies to a member or cluster, whose faults affect only their own clients. */
 
 import { assert } from '../../base/assert.ts';
 import { type Fault, InjectedFault } from '../../base/fault.ts';
@@ -13,7 +13,7 @@ import type { Detour } from './clients.ts';
 import { Pause } from './faults/pause.ts';
 import type { ExpiredLease } from './leases.ts';
 
-/** Options of a link. Those of its `client` default to the ones of the member or cluster. */
+/** Options of a link. Its client options default to those of the member or cluster. */
 export interface LinkOptions extends ConnectOptions {
   /**
    * The link's name in the call log. It must differ from those of all open links. Default: `link1`,

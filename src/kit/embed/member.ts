@@ -211,7 +211,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   readonly #host: Host;
   /** The client is created on first use, so that it does not slow down the start. */
   #client: EtcdClient | null = null;
-  /** The member instance at the time the client was closed. A restarted one gets a new client. */
+  /** The member that was running when the client was closed. A restart allows a new client. */
   #closedWith: Member | null = null;
 
   constructor(group: Group, host: Host) {

@@ -262,7 +262,7 @@ export function withDefaultDataDir(plan: Plan): Plan {
 /** Settings that tie a member to its addresses, files or cluster. */
 const NOT_FORKED = /Urls$|^(initialCluster|discovery)|^(dataDir|walDir)$/;
 
-/** A fork has the same behaviour and credentials, but is alone, in memory and on new ports. */
+/** Plans a fork: a single in-memory member on new ports, with its origin's other settings. */
 export function forkPlan({ kit }: Plan, origin: Options): Plan {
   const settings = {
     ...without(

@@ -48,7 +48,7 @@ export async function reservePort(): Promise<Reservation | null> {
       },
     };
   } catch {
-    // Without a reservation the member listens on port 0, which reports any error that persists.
+    // Ignore the error. The member then listens on port 0, and fails there if the problem persists.
     for (const socket of sockets) socket.destroy();
     return null;
   } finally {

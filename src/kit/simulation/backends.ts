@@ -43,8 +43,8 @@ export class SimulatedBackends {
   readonly #files: MemoryDisk;
   readonly #snapDir: string;
   /**
-   * Whether rows can be damaged. That needs the scrub, which is off by default, because its timers
-   * would change what existing seeds do.
+   * Whether rows can be damaged. Row damage needs the background scrub, which is off by default
+   * because its timers would change the runs of existing seeds.
    */
   readonly #hasRowFaults: boolean;
   readonly #stored: Stored[] = [];
@@ -109,7 +109,7 @@ export class SimulatedBackends {
     return {
       open: (path, onDamage) => this.#open(access, path, onDamage),
       async isMissing() {
-        // Only this disk operation takes simulated time. More or fewer would change existing seeds.
+        // Keep exactly one timed disk operation here, or the runs of existing seeds would change.
         await disk.list(snapDir);
         return isDatabaseMissing(files, snapDir);
       },

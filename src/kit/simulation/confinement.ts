@@ -40,7 +40,10 @@ export function confined<T>(confinement: Confinement, run: () => Promise<T>): Pr
   return started.run(confinement, run);
 }
 
-/** Keeps the traps until `confinement` is garbage collected, when no worker can resume any more. */
+/**
+ * Keeps the network traps installed until `confinement` is garbage collected, after which none of
+ * its workers can resume.
+ */
 export function keepConfined(confinement: Confinement): void {
   unreachable.register(confinement, trapNetwork());
 }

@@ -24,7 +24,7 @@ import type { SimProcess } from './process.ts';
 import { rpcName } from './schedule.ts';
 import type { Detail } from './trace.ts';
 
-/** A response is in flight, the worker has received one, or the call has failed. */
+/** A call's stage: its response is in flight, the response has arrived, or the call has failed. */
 export type Progress = 'response' | 'arrival' | 'failure';
 
 /** The worker's end of a connection. */

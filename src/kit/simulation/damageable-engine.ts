@@ -145,7 +145,7 @@ function checked(rows: DurableRows, damages: Damages, report: Report): CheckedRo
       return value && { bytes: value.length };
     },
     write(batch) {
-      // A write repairs a row once it is durable, which is when the engine iterates the batch.
+      // Clear a row's damage when the engine iterates the batch, which makes the write durable.
       function* healing(): Generator<RowWrite> {
         for (const row of batch) {
           damages.delete(row.key);

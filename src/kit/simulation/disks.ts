@@ -154,7 +154,10 @@ export class MachineDisk {
     this.#files.abandon();
   }
 
-  /** Simulates a power loss. All, some or none of the unsynced writes survive; some if `tears`. */
+  /**
+   * Simulates a power loss, in which all, some or none of the unsynced writes survive. `tears`
+   * forces the case in which only some survive.
+   */
   powerLost(tears = false): void {
     this.#persistSomeFlushes();
     this.#operationsLeft = null;

@@ -18,7 +18,10 @@ const DURATION_MS = 5000;
 const LATENCY_MS = 250;
 /** How often a fault polls for its target while there is no leader or follower. */
 const POLL_MS = 10;
-/** Added to each fault's time to avoid ties with timers, which scheduling order would decide. */
+/**
+ * An offset added to each fault's time, so that it never coincides with a timer. The outcome of a
+ * tie would depend on which was scheduled first.
+ */
 const OFFSET_MS = 0.000_37;
 
 /** The fault kinds that have an effect even with a duration of 0. */
@@ -35,7 +38,7 @@ export class Injector {
   readonly injected: Fault[] = [];
   /** The injected faults that have had an effect. */
   readonly effective = new Set<Fault>();
-  /** Called before waiting faults are matched, so it can add one that triggers immediately. */
+  /** Called at each `Moment` of a call. A fault that this hook adds can trigger at that moment. */
   onMoment: (worker: Worker, moment: Moment, rpc: string) => void = () => {};
   /** The number of delayed requests that have not completed yet. */
   lateRequests = 0;

@@ -1,6 +1,6 @@
 /**
- * The lifetimes of faults that overlap. Each fault ends at its own time and leaves the others in
- * force, and reports when it has had an effect.
+ * Tracks overlapping faults. Each fault expires independently of the others, and reports when it
+ * has had an effect.
  */
 
 import type { Timeline } from '../../platform/timeline.ts';
@@ -17,7 +17,7 @@ interface Lifetime<T> {
   readonly onEffect: OnEffect;
 }
 
-/** The faults that are in force on one thing, such as a link. */
+/** The active faults on one target, such as a link. */
 export class Lifetimes<T> {
   readonly #timeline: Timeline;
   readonly #apply: (values: readonly T[]) => void;
@@ -79,7 +79,7 @@ export class Pauses {
     this.#apply(this.#freezes.values);
   }
 
-  /** A `block` keeps the event loop busy instead of suspending the process. */
+  /** Freezes the process for `ms`: `pause` suspends it, and `block` keeps its event loop busy. */
   add(how: Freeze['how'], ms: number, onEffect: OnEffect): void {
     this.#freezes.add({ how, untilMs: this.#timeline.nowMs + ms + OVERLAP_MS }, ms, onEffect);
   }
@@ -94,7 +94,7 @@ export class Pauses {
     for (const { how, untilMs } of freezes) if (how === 'block') proc.blockUntil(untilMs);
     if (freezes.some(({ how }) => how === 'pause')) proc.pause();
     else proc.resume();
-    // Holding back events that an earlier pause left waiting counts as an effect too.
+    // A pause also has an effect if it further delays events queued during an earlier pause.
     if (proc.hasBacklog) this.#freezes.reportEffect();
   }
 }

@@ -1,4 +1,4 @@
-/** The crashes, pauses and disk faults that are in force on one machine, across its restarts. */
+/** Tracks the active crashes, pauses and disk faults of one machine, across its restarts. */
 
 import type { Timeline } from '../../platform/timeline.ts';
 import { Lifetimes, type OnEffect, OVERLAP_MS, outlasts, Pauses } from './lifetimes.ts';
@@ -155,7 +155,8 @@ export class MachineFaults {
     const { proc, disk } = this.#machine;
     if (proc === null) return;
     this.#pauses.attach(proc);
-    // A member waits only on disk I/O, including snapshots, so each wait is a disk fault's effect.
+    // A member waits only on disk I/O, including snapshots, so any wait means that the active disk
+    // stalls and latencies have had an effect.
     proc.onWait = () => {
       this.#stalls.reportEffect();
       this.#latencies.reportEffect((latencyMs) => latencyMs === disk.latencyMs);

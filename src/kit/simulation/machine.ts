@@ -46,7 +46,7 @@ export interface Environment extends Wiring {
   readonly log: Log;
   readonly observation: Observation;
   readonly monitor: Monitor | null;
-  /** Whether leases outlast a stall, as in the server program. In the test kit they do not. */
+  /** Whether leases survive a member's stall. They do in the server program, but not in the kit. */
   readonly toleratesStalls: boolean;
   /** Whether a dead leader is replaced early, as in the server program. */
   readonly failsOverFast: boolean;

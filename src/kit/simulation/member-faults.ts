@@ -1,4 +1,4 @@
-/** Faults of members, their disks and the network between them. */
+/** Injects faults into members, their disks and the network between them. */
 
 import { must } from '../../base/assert.ts';
 import type { Random } from '../../base/ports.ts';
@@ -258,7 +258,10 @@ export class MemberFaults {
     });
   }
 
-  /** Kills, restarts and then powers off all members, to catch recovery trusting unsynced data. */
+  /**
+   * Kills and restarts all members, and then cuts their power. This exposes recovery code that
+   * relies on unsynced data.
+   */
   #killThenLosePower(): void {
     const { machines, timeline } = this.#cluster;
     for (const machine of machines) {

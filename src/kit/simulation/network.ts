@@ -17,7 +17,7 @@ import { Lifetimes, type OnEffect } from './lifetimes.ts';
 import type { SimProcess } from './process.ts';
 import type { Trace } from './trace.ts';
 
-/** How well a link carries messages. In each field, more is worse. */
+/** The loss, duplication and delay of a link. Higher values are worse in every field. */
 export interface Quality {
   /** How many messages per 1000 are lost. The next field is how many are duplicated. */
   lost: number;
@@ -39,7 +39,7 @@ const DIAL_MS = 300;
 export const RETRANSMIT_MS = 200;
 const ADDRESSES_MAX = 4096;
 
-/** A cut, or the qualities that a fault changes. */
+/** A link fault either cuts the link or overrides some fields of its `Quality`. */
 export type LinkFault = { readonly isCut: true } | Partial<Quality>;
 
 /** The network conditions in one direction between two machines. */

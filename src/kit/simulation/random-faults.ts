@@ -29,9 +29,9 @@ const RESPONSES_MAX = 12;
 const ARMED_MS_MAX = 8000;
 /** A `late-delivery` fault triggers within this many writes. */
 const WRITES_MAX = 4;
-/** The most by which a recorded fault's `at` precedes the request or response that triggers it. */
+/** The maximum time between a recorded fault's `at` and the message that triggers the fault. */
 const LEAD_MS_MAX = 100;
-/** The first this many messages of each RPC after a fault count as the worker's recovery. */
+/** The number of messages per RPC, right after a fault, that count as the worker's recovery. */
 const RECOVERY_MESSAGES = 2;
 /** A call that fails within this time of the last fault or failure belongs to the same recovery. */
 const RECOVERY_MS = 2000;
@@ -96,7 +96,7 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
   repeat(injector, random, oneOf(random, [4000, 15_000, 30_000, 60_000]), strike);
 }
 
-/** Compactions must be frequent, because they only affect a worker that another fault delayed. */
+/** Injects compactions often, since they affect only a worker that another fault has delayed. */
 function startCompactions(injector: Injector, random: Random): void {
   repeat(injector, random, oneOf(random, [1000, 4000, 15_000]), (at) => {
     if (injector.cluster.leader !== undefined) injector.inject({ at, kind: 'compaction' });
@@ -149,10 +149,11 @@ class WorkerFaults {
     const { nowMs } = this.#injector;
     const previousMs = this.#lastMs.get(`${moment} ${rpc}`) ?? -nowMs - 1;
     this.#lastMs.set(`${moment} ${rpc}`, nowMs);
-    // A second such message at the same instant is skipped, as a schedule could not replay it.
+    // Skip a repeat of this moment and RPC at the same instant: no schedule could replay it.
     const kind = previousMs === nowMs ? undefined : this.#kindDue(moment, rpc);
     if (kind === undefined) return;
-    // Set `at` between the previous such call and this one, so a shrunk run still hits this one.
+    // Date the fault between this RPC's previous message and the current one, so that it still
+    // triggers on the current message when shrinking shifts the timing.
     const earlyMs = Math.floor(Math.max(0, nowMs - LEAD_MS_MAX, (previousMs + nowMs) / 2));
     const fault = this.#choose(kind, earlyMs > previousMs ? earlyMs : nowMs);
     this.#injector.add({ ...fault, ...(moment === 'arrival' ? { after: rpc } : { on: rpc }) });

@@ -1,4 +1,7 @@
-/** One seed of `simulate`: start, setup, workers under faults, healing, check. */
+/**
+ * Runs one seed of `simulate`: starts the cluster, runs `setup`, runs the workers under faults,
+ * heals the cluster and runs `check`.
+ */
 
 import type { Random, Stop } from '../../base/ports.ts';
 import { seededRandom } from '../../platform/random.ts';
@@ -44,7 +47,10 @@ export interface Outcome {
   readonly isSuspect: boolean;
 }
 
-/** A replay uses slower, more thorough escape detection. Only the first run prints output. */
+/**
+ * Why a seed is run. A `replay` detects nondeterminism more thoroughly but more slowly, and only
+ * the `first` run prints output.
+ */
 type Purpose = 'first' | 'replay' | 'shrink';
 
 export class Run<State> {
@@ -74,7 +80,7 @@ export class Run<State> {
         ...oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
         extBehaveAs: plan.behaveAs ?? 'etcd-node',
         extOrderSeed: seed,
-        // The check is not needed: no fault of `simulate` makes members' histories diverge.
+        // Skip the data check: no fault of `simulate` makes members' histories diverge.
         extSkipDataCheck: true,
       },
       flushMs: 0,
@@ -143,7 +149,7 @@ export class Run<State> {
     cluster.trace.note(cluster.timeline.nowMs, 'all faults are healed');
     cluster.heal();
     for (const worker of workers) worker.stop();
-    // Run for 1 ms to deliver the abort, because a program that has returned may still listen.
+    // Run for 1 ms to deliver the abort signal, which even a finished worker may be listening to.
     await this.#until(1, () => false);
     await this.#join(workers);
   }

@@ -16,7 +16,7 @@ import { type Fault, faultText, type ScheduledFault } from './schedule.ts';
 import { type Shrunk, shrink } from './shrink.ts';
 
 const LINES_SHOWN = 25;
-/** The short timeline shows routine events, such as calls, only in this many final lines. */
+/** The number of final lines in which the short timeline also shows routine events, like calls. */
 const LAST_LINES = 6;
 /** How many seeds without calls the result lists, and how many of them the warning names. */
 const SEEDS_LISTED_MAX = 1000;

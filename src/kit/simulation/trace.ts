@@ -1,11 +1,11 @@
-/** The record of a run: a hash of everything that happened, its last lines, and counters. */
+/** Records a run as a hash of all its events, and keeps its last lines and its counters. */
 
 import { crc32c } from '../../base/bytes.ts';
 
 const LINES_KEPT = 4000;
 const FNV_PRIME = 0x0100_0193;
 
-/** A suffix of a timeline line, excluded from the hash. A function is called only for display. */
+/** Extra text for a timeline line, excluded from the hash. A function builds the text lazily. */
 export type Detail = string | (() => string);
 
 interface Note {

@@ -63,7 +63,10 @@ export class Worker {
     this.proc = this.#start(0);
   }
 
-  /** With simulated globals, pending timers and calls keep a returned worker active, as in Node. */
+  /**
+   * Whether the worker is still running. With simulated globals, pending timers and calls keep it
+   * running after its function returns, as in Node.
+   */
   get isActive(): boolean {
     return !this.isDone || (this.#parts.simulatesGlobals && this.proc.hasRefs);
   }

@@ -1,4 +1,7 @@
-/** `lab patroni check`: runs the failures that matter for a patroni.yml, and then its advice. */
+/**
+ * `lab patroni check`: tests a patroni.yml against failures, and then tests the recommended
+ * changes.
+ */
 
 import { setMaxListeners } from 'node:events';
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -204,7 +207,7 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   };
   const first = jobsFor(subject, chosen, () => into.failures);
   await runner.run(first, onRefusal);
-  // Only a completed run lists the settings that the lab changed, so list them here otherwise.
+  // A completed run lists the settings that the lab changed. If no run completed, list them here.
   if (into.failures.every(({ lab }) => lab === null)) {
     into.notTested.push(...linesOn(first[0]?.blueprint?.layout.changes ?? []));
   }
@@ -233,7 +236,7 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   await runner.run(jobs);
 }
 
-/** Fills in and prints what is known before any lab starts. */
+/** Analyzes the files before any lab starts, adds the findings to `into` and prints them. */
 function read(call: Call, subject: Subject, chosen: readonly Failure[], into: Progress): void {
   const { cluster, options } = subject;
   const isOpen = ({ id }: Warning): boolean => !into.accepted.includes(id);

@@ -13,7 +13,7 @@ import type { Job } from './trials/runner.ts';
 import { type Trial, unfinished } from './trials/trial.ts';
 import { MB } from './trials/wal.ts';
 
-/** What is checked, and how strictly. */
+/** The cluster that `check` tests, and the requirements that it must meet. */
 export interface Subject
   extends Pick<Demands, 'walBytes' | 'maxDowntimeMs' | 'failsConditional' | 'accepted'> {
   readonly cluster: ClusterFiles;
@@ -38,7 +38,7 @@ export function planned({ cluster, options: given, host, addsNode }: Subject) {
 /** PostgreSQL's default for shared_buffers, and the most that a node of a check gets. */
 export const BUFFERS_BYTES = 128 * MB;
 
-/** Limit: as many labs as fit their shared memory into a quarter of the memory, but at least 1. */
+/** Limit: returns how many labs' shared memory fits in a quarter of `memoryBytes`, at least 1. */
 export function labsThatFit({ cluster: { nodes }, options }: Subject, memoryBytes: number): number {
   const count = (name: string, min: number) =>
     Math.max(Number(parameterOf(nodes[0], name)) || 0, min);
@@ -56,8 +56,8 @@ export function failuresFor(subject: Subject): Failure[] {
 }
 
 /**
- * Returns a job for each failure. Appends a "has not run" result to `into(name)` for each, which
- * the job replaces when it has run.
+ * Returns a job for each failure. Also appends a placeholder result to `into(name)`, which the job
+ * replaces with its real result.
  */
 export function jobsFor(
   subject: Subject,

@@ -37,7 +37,7 @@ export class Flow {
     to.on('drain', () => this.flush());
   }
 
-  /** Drops the queue and all later data, unless the queue is empty. */
+  /** Drops the queued data and all data that follows it. Does nothing if the queue is empty. */
   discard(): void {
     if (this.#queue.length === 0) return;
     this.#isDiscarding = true;

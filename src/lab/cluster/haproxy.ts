@@ -15,13 +15,13 @@ export function findHaproxy(): string {
   throw labError('HAProxy is not installed. On Debian: apt-get install haproxy');
 }
 
-/** HAProxy listens on the port below that of pg1. */
+/** Returns the login for connecting through HAProxy, whose port is one below pg1's. */
 export function haproxyLoginOf(lab: Directory): Login {
   const login = loginOf(lab, 'pg1');
   return { ...login, host: '127.0.0.1', port: login.port - 1 };
 }
 
-/** Like the lab's other files, haproxy.cfg is written once and may be edited. */
+/** Starts HAProxy. Writes haproxy.cfg only if it is missing, so that the user's edits survive. */
 export function startHaproxy(lab: Lab): Promise<void> {
   const file = join(lab.folder, 'haproxy.cfg');
   if (!existsSync(file)) writeFileSync(file, configFile(lab));

@@ -1,11 +1,11 @@
-/** One GET request to a program of the lab. */
+/** Sends HTTP GET requests to the lab's programs. */
 
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { json } from 'node:stream/consumers';
 
-/** Throws unless the status is 200. */
+/** Fetches `url` and parses the response as JSON. Throws unless the status is 200. */
 export async function getJson<Body>(
   url: string,
   tls: https.RequestOptions | undefined,

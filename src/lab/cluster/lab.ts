@@ -28,7 +28,10 @@ export interface Programs {
 
 export type CommandLine = readonly [string, ...string[]];
 
-/** If the nodes log `symptom`, a stand-in of the sandbox may have failed the checks in `affects`. */
+/**
+ * A way in which the sandbox itself can cause a failure. If the nodes log `symptom`, a failure of
+ * the checks in `affects` is not blamed on the user's files.
+ */
 export interface Excuse {
   readonly text: string;
   readonly symptom: RegExp;
@@ -70,7 +73,7 @@ export interface Lab extends Directory, Programs {
 
 const POLL_MS = 200;
 const REPORT_MS = 10_000;
-/** Cloning an empty database takes seconds, and a failover as long as `ttl`. */
+/** The timeout for waits. It allows for a clone, which takes seconds, and a failover's `ttl`. */
 export const WAIT_MS_MAX = 180_000;
 
 /** The node, and the etcd members on its machine. */
@@ -83,7 +86,7 @@ export function oneOf(names: readonly string[], name: string | undefined): strin
   throw labError(`expected one of ${names.join(', ')}`);
 }
 
-/** Throws if the lab stops meanwhile. */
+/** Waits for `ms`. Rejects if the lab stops meanwhile. */
 export async function sleep({ end: { signal } }: Pick<Lab, 'end'>, ms: number): Promise<void> {
   await setTimeout(Math.max(ms, 0), undefined, { signal }).catch(() => signal.throwIfAborted());
 }

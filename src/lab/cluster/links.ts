@@ -1,7 +1,7 @@
 /**
- * The proxies between a lab's programs. Environment variables route Patroni through them, and a
- * member gets a changed copy of its file. So the lab's own files can still be copied, and used with
- * patronictl.
+ * Puts proxies between a lab's programs. Patroni is routed to the proxies by environment variables,
+ * and each etcd member by an edited copy of its file. The lab's own files are unchanged, so users
+ * can copy them and use them with patronictl.
  */
 
 import { writeFileSync } from 'node:fs';
@@ -31,10 +31,13 @@ export interface DcsLink {
 
 const LOOPBACK = /^(127\.0\.0\.1|localhost):(\d+)$/;
 
-/** A standby's startup packet and the body of POST /failsafe name their node. */
+/** Finds the calling node's name in a standby's startup packet or a POST /failsafe body. */
 const nodeCalling: CallerOf = (head) => /(?:application_name\0|"name": ?")(pg\d+)/.exec(head)?.[1];
 
-/** A sandbox puts all ports behind `peers` itself, and has other client URLs for the members. */
+/**
+ * The part of a sandbox that `Links` needs: the members' client URLs. A sandbox sets up the peer
+ * proxies itself.
+ */
 interface Sandbox {
   urlsOf(member: string): readonly string[];
 }
@@ -106,7 +109,10 @@ export class Links {
     await Promise.all([...this.#dcs.values()].flat().map(({ proxy }) => proxy.close()));
   }
 
-  /** A node gets links if its file lists `hosts` as host:port, as the lab writes them. */
+  /**
+   * Opens the node's proxies to etcd, and returns the variables that route Patroni through them.
+   * Does nothing unless all its etcd `hosts` are loopback host:port pairs, as the lab writes them.
+   */
   async #openDcs(node: string): Promise<Record<string, string>> {
     const dcs = dcsOf(this.#lab, node);
     const targets = String(configOf(this.#lab, node)[dcs]?.hosts).split(/\s*,\s*/);
@@ -120,7 +126,7 @@ export class Links {
     }
     return {
       [`PATRONI_${dcs.toUpperCase()}_HOSTS`]: links.map(({ host }) => host).join(),
-      // Otherwise Patroni switches to the URLs that the members advertise.
+      // Without this, Patroni would bypass the proxies and use the members' advertised URLs.
       [`PATRONI_${dcs.toUpperCase()}_USE_PROXIES`]: 'true',
     };
   }

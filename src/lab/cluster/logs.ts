@@ -10,7 +10,7 @@ const TAIL_BYTES = 64 * 1024;
 const FOLLOWED_BYTES_MAX = 32 * 1024 * 1024;
 const ERROR_LENGTH_MAX = 300;
 const LOG_LINES_SHOWN = 15;
-/** Enough to reach past Patroni's tracebacks and its output of pg_controldata. */
+/** The number of log lines to search, enough to get past tracebacks and pg_controldata output. */
 const LOG_LINES_SEARCHED = 150;
 
 /** PostgreSQL's messages about a standby that has WAL which its primary lacks. */

@@ -99,7 +99,7 @@ const activeNodes = (lab: Lab): string[] =>
 export const dynamicConfigOf = (lab: Lab) =>
   appliedConfigOf(lab, ...activeNodes(lab), ...lab.nodes);
 
-/** Null if the node is a primary whose Patroni holds the leader key. */
+/** Returns why `node` is not the leader, or null if it is a primary that holds the leader key. */
 export async function whyNotLeader(lab: Lab, node: string): Promise<string | null> {
   if (lab.probes.roleOf(node) !== 'primary') return describeNode(lab, node);
   return get(lab, node, '/primary').then(
@@ -212,7 +212,7 @@ const secondsSince = (ms: number): string => seconds(performance.now() - ms);
 /** Changes the dynamic configuration, and returns when every active node has applied it. */
 export async function setConfig(lab: Lab, print: Print, key: string, text: string): Promise<void> {
   const value: unknown = yaml().parse(text, { version: '1.1' });
-  // The names of parameters can have dots.
+  // A PostgreSQL parameter's name can contain dots, so it cannot be looked up as a dotted path.
   const [, parameter] = /^postgresql\.parameters\.(.+)/.exec(key) ?? [];
   const isApplied = (node: string): boolean => {
     const config = appliedConfigOf(lab, node);
@@ -299,7 +299,7 @@ export function timingOf(lab: Lab): { ttlMs: number; loopMs: number } {
   return { ttlMs: ttl * 1000, loopMs: loop * 1000 };
 }
 
-/** Long enough for the leader key to expire and a replica to be promoted. */
+/** Returns the time needed for the leader key to expire and a replica to be promoted. */
 export function failoverMsOf(lab: Lab): number {
   const { ttlMs, loopMs } = timingOf(lab);
   return ttlMs + 2 * loopMs;

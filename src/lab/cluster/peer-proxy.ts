@@ -36,7 +36,10 @@ interface Route {
   readonly silentMsMax?: number | undefined;
 }
 
-/** `isHeld` stops both directions. The delay and the rate apply to what the server sends. */
+/**
+ * A fault on connections. `isHeld` blocks both directions, while the delay and the rate apply only
+ * to data from the server.
+ */
 export interface Rule extends Partial<Shape> {
   readonly matches: (route: Readonly<Route>) => boolean;
   readonly requestDelayMs?: number;
@@ -47,7 +50,10 @@ interface Connection extends Route {
   readonly responses: Flow;
   readonly client: Socket;
   readonly server: Socket;
-  /** The faults active at connect time. A connection opened during a hold is closed after it. */
+  /**
+   * The faults that were active when the connection opened. If one of them held the connection, it
+   * is closed when the hold ends.
+   */
   readonly initialRules: readonly Rule[];
   heldTimer: NodeJS.Timeout | null;
 }

@@ -21,7 +21,10 @@ export interface User {
 /** The time allowed for a clean stop, in which Patroni waits for PostgreSQL's last checkpoint. */
 const STOP_MS_MAX = 30_000;
 
-/** The guard script. When stdin closes, it sends SIGTERM, then SIGKILL, to the last line's PIDs. */
+/**
+ * A script that stops the children if this process dies. When its stdin closes, it sends SIGTERM
+ * and later SIGKILL to the PIDs on the last line that it read.
+ */
 const GUARD = `while read -r line; do pids=$line; done
 kill $pids; kill -CONT $pids
 for second in $(seq ${STOP_MS_MAX / 1000}); do

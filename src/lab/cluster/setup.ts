@@ -1,4 +1,4 @@
-/** What a Patroni lab needs before it starts: programs, a user, free ports and its directory. */
+/** Prepares a Patroni lab: finds its programs, user and free ports, and creates its directory. */
 
 import { spawnSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
@@ -118,7 +118,9 @@ function checkExisting(lab: Directory, options: LabOptions, digest: string | nul
   }
 }
 
-/** Returns the postgres account if this process is root, as which PostgreSQL refuses to run. */
+/**
+ * Returns the postgres account if this process is root, since PostgreSQL refuses to run as root.
+ */
 function postgresUser(): User | null {
   if (process.getuid?.() !== 0) return null;
   const script = 'id -u postgres && id -g postgres && echo ~postgres';
@@ -231,8 +233,8 @@ function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
 }
 
 /**
- * The first port of a free range. The last port stays bound until `releasePorts`, so that a lab
- * that starts at the same time takes another range.
+ * Finds a free port range. Its last port stays bound until `releasePorts`, so that a lab that
+ * starts at the same time takes another range.
  */
 async function freePorts(ranges: readonly number[], size: Pick<Plan, 'nodes' | 'members'>) {
   for (const firstPort of ranges) {

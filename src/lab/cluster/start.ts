@@ -21,7 +21,7 @@ const hasData = (lab: Lab, node: string): boolean => existsSync(dataDirOf(lab, n
 function setAsideUnfinished(lab: Lab, print: Print): void {
   const unfinished = lab.nodes.filter((node) => existsSync(markerOf(lab, node)));
   if (unfinished.length === 0) return;
-  // If no node keeps its data, etcd's goes too, or it would say that the cluster is initialized.
+  // If no node keeps its data, move etcd's data too: it would mark the cluster as initialized.
   const isAll = lab.nodes.every((node) => unfinished.includes(node) || !hasData(lab, node));
   const dirs = [
     ...unfinished.map((node) => [node, dataDirOf(lab, node)] as const),

@@ -8,7 +8,7 @@ import type { Login } from '../observe/sql.ts';
 import type { Dcs } from './files.ts';
 
 export interface Directory {
-  /** An absolute path. */
+  /** The absolute path of the lab's directory. */
   readonly folder: string;
   readonly nodes: readonly string[];
   readonly members: readonly string[];
@@ -84,7 +84,9 @@ export const fileOf = ({ folder }: Directory, name: string): string => join(fold
 const parsed = new Map<string, unknown>();
 const PARSED_MAX = 200;
 
-/** Safety: hides the parser's own errors and warnings, which could quote a password in the file. */
+/**
+ * Parses YAML. Safety: hides the parser's own errors and warnings, which could quote a password.
+ */
 export function parseYaml(name: string, text: string, options: object): unknown {
   try {
     return yaml().parse(text, { ...options, logLevel: 'error' });
@@ -116,7 +118,7 @@ export function valueAt(settings: unknown, path: string): unknown {
   return path.split('.').reduce((value, key) => Object(value)[key], settings);
 }
 
-/** Empty unless there is a mapping at `path`. */
+/** Returns a copy of the mapping at `path`, or an empty object if there is none. */
 export function mappingAt(settings: unknown, path: string): Readonly<Record<string, unknown>> {
   const value = valueAt(settings, path);
   return typeof value === 'object' && !Array.isArray(value) ? { ...value } : {};

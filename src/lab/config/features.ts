@@ -1,4 +1,6 @@
-/** How Patroni reads its switches, and the versions that introduced its newer settings. */
+/**
+ * Parses on/off settings as Patroni does, and lists the versions that introduced newer settings.
+ */
 
 /**
  * The Patroni version that introduced each setting, from the release notes. An older version
@@ -28,13 +30,15 @@ export const needsOlderEtcd = (version: string): boolean =>
 /** Whether a setting is enabled. `quorum`, a value of synchronous_mode, counts as enabled. */
 export const isOn = (value: unknown): boolean => /^(true|on|yes|1|quorum)$/i.test(String(value));
 
-/** A Patroni that does not know `quorum` takes it for "off". */
+/** Parses synchronous_mode. Patroni versions without quorum mode treat `quorum` as off. */
 export function synchronousModeOf(value: unknown, version: string): boolean | 'quorum' {
   if (!/^quorum$/i.test(String(value))) return isOn(value);
   return isOlder(version, QUORUM_INTRODUCED) ? false : 'quorum';
 }
 
-/** Patroni's default is `automatic`, and it takes an unknown word for `off`. */
+/**
+ * Parses watchdog.mode as Patroni does: the default is `automatic`, and unknown values mean `off`.
+ */
 export function watchdogModeOf(mode: unknown = 'automatic'): 'required' | 'automatic' | 'off' {
   if (/^required?$/i.test(String(mode))) return 'required';
   return /^auto(matic)?$/i.test(String(mode)) ? 'automatic' : 'off';

@@ -7,7 +7,7 @@ import { systemClock } from '../../platform/clock.ts';
 import { makeAuthority, type PemPair } from '../../tls/x509.ts';
 
 const SCOPE = 'lab';
-/** In seconds. Patroni allows no shorter `ttl`. */
+/** The leader key's TTL in seconds. It is the shortest that Patroni allows. */
 const TTL = 20;
 const LOOP_WAIT = 5;
 /** The offset from a peer, PostgreSQL or REST port to the second port that its proxy needs. */

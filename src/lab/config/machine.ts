@@ -23,7 +23,7 @@ interface Misfit {
 }
 
 const TOOL_MS_MAX = 60_000;
-/** shared_buffers counts pages if it has no unit. */
+/** The bytes per unit of shared_buffers. A value without a unit counts 8 kB pages. */
 const UNITS: Readonly<Record<string, number>> = {
   '': 8192,
   B: 1,

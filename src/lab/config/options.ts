@@ -6,7 +6,10 @@ import { type Names, parseSites } from './sites.ts';
 
 export type Settings = Readonly<Record<string, unknown>>;
 
-/** An existing lab takes only `dir`, `failsafe`, `sync`, `patroni`, `sites` and `haproxy`. */
+/**
+ * Options of a lab. Only `dir`, `failsafe`, `sync`, `patroni`, `sites` and `haproxy` apply to a lab
+ * that already exists.
+ */
 export interface LabOptions {
   readonly dir: string;
   readonly nodes?: number;
@@ -38,7 +41,7 @@ export interface LabOptions {
   /** A number of sites, or their layout. */
   readonly sites?: string;
   readonly haproxy?: boolean;
-  /** A larger `shared_buffers` is left out. The default is a quarter of the memory. */
+  /** The largest `shared_buffers` that the lab keeps. The default is a quarter of the memory. */
   readonly buffersBytesMax?: number;
 }
 

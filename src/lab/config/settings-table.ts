@@ -1,6 +1,6 @@
 /**
- * The one table of the keys in a patroni.yml: which of them Patroni reads, what a lab does with
- * each on loopback and in a sandbox, and which expectations of a scenario each bears on.
+ * Classifies the keys of a patroni.yml. For each key, the table says whether Patroni reads it, how
+ * a lab treats it with and without a sandbox, and which scenario expectations it can affect.
  */
 
 export type Topic = 'durability' | 'primaries' | 'availability' | 'leader' | 'rejoin';
@@ -10,10 +10,10 @@ type Change = readonly [kind: 'replaced' | 'left out', reason: string];
 export type Fate = 'keep' | 'enter' | Change;
 
 /**
- * `keys` are separated by spaces. A plain word is a setting that Patroni reads, and anything else
- * is a regular expression. Slashes separate the parts of `section`, since keys can have dots.
- * A change in the sandbox must name the ID of its condition, or null if it can affect no result.
- * `left-out` is the general condition that the setting works.
+ * One rule of the table. `section` uses slashes, since keys can contain dots. `keys` is a
+ * space-separated list: a plain word is a setting that Patroni reads, and anything else is a
+ * regular expression. A change in `inSandbox` names the condition that it puts on results, or null
+ * if it can affect none. The condition `left-out` means "only if this setting works".
  */
 type Row = readonly [
   section: string,
@@ -46,7 +46,7 @@ const LOGIN = `${PG}authentication/ROLE/`;
 const PARAMETER = `${PG}(parameters|recovery_conf)/`;
 const SWITCHES = 'synchronous_mode synchronous_mode_strict failsafe_mode check_timeline pause';
 
-/** The first row that matches decides. It covers the schemas of Patroni 3.0.2 and 4.1.5. */
+/** The table covers the schemas of Patroni 3.0.2 and 4.1.5. The first matching row applies. */
 // biome-ignore format: one row on each line
 const TABLE: readonly Row[] = [
   ['', 'name scope namespace ctl', OWN, 'keep'],
@@ -155,11 +155,11 @@ export function rowOf(path: readonly string[]) {
   return { onLoopback, inSandbox, condition, topics };
 }
 
-/** What a lab on loopback does with a key. It leaves out all that it does not know to be safe. */
+/** Decides how an unsandboxed lab treats a key. Keys not known to be safe are left out. */
 export function fateOf(path: readonly string[], value: unknown, allowCommands = false): Fate {
   const text = path.join('/');
   if (text === 'tags/replicatefrom' && /^pg\d$/.test(String(value))) return 'keep';
-  // Patroni takes any other word for "off".
+  // Refuse an unrecognized value of an on/off setting, which Patroni would treat as "off".
   const isState = /^(true|false|on|off|yes|no|1|0|quorum|null)$/i.test(String(value));
   if (SWITCHES.split(' ').some((key) => text === DCS + key) && !isState) return UNSAFE;
   // Refuse unusual names: Patroni copies them unescaped into postgresql.conf or a command line.
@@ -168,7 +168,7 @@ export function fateOf(path: readonly string[], value: unknown, allowCommands = 
   return onLoopback === PROGRAM && allowCommands ? 'keep' : onLoopback;
 }
 
-/** What a sandbox does with a key. It keeps all that it can run. */
+/** Decides how a sandbox treats a key. Every setting that the sandbox can run is kept. */
 export function fateInSandbox(
   path: readonly string[],
   value: unknown,

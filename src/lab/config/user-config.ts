@@ -39,7 +39,7 @@ export const nested = (keys: readonly string[], value: unknown): Settings =>
 export const isMapping = (value: unknown): value is Settings =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
-/** As Patroni merges files: mappings are merged, null deletes, and anything else replaces. */
+/** Merges `patch` as Patroni does: mappings are merged, null deletes, and other values replace. */
 export function patched(settings: Settings, patch: Settings): Settings {
   const result = new Map(Object.entries(settings));
   for (const [key, value] of Object.entries(patch)) {
@@ -85,7 +85,7 @@ export class Filter {
       } else if (fate === 'enter') {
         if (value !== null) kept.push([key, this.#enter(value, at)]);
       } else if (/^archive_command$/i.test(key)) {
-        // Without a command, PostgreSQL would keep all WAL.
+        // Use the no-op command `true`: without an archive_command, PostgreSQL would keep all WAL.
         kept.push([key, 'true']);
         this.note(at, 'replaced', COMMAND);
       } else this.note(at, ...fate);
@@ -93,7 +93,9 @@ export class Filter {
     return Object.fromEntries(kept);
   }
 
-  /** The options of initdb and pg_basebackup are lists of names and of mappings. */
+  /**
+   * Filters a section. initdb and basebackup options are lists, whose items are filtered singly.
+   */
   #enter(value: unknown, path: readonly string[]): unknown {
     if (!Array.isArray(value) || !/^(initdb|basebackup)$/.test(path.at(-1) ?? '')) {
       return this.apply(value, path);
@@ -207,7 +209,7 @@ export class UserConfig {
     for (const layer of layers) merge(layer, []);
     for (const [key, state] of Object.entries(this.#modes)) {
       const path = ['bootstrap', 'dcs', key];
-      // `quorum` is a kind of synchronous mode.
+      // Keep `quorum` when turning synchronous mode on, because `quorum` already enables it.
       if (state === undefined || (state && document.getIn(path) === 'quorum')) continue;
       document.setIn(path, state);
     }
@@ -272,7 +274,7 @@ export function readYaml(path: string): { text: string; settings: Settings } {
 export const describeChanges = (changes: readonly ConfigChange[]): string =>
   [...linesOn(changes), ''].join('\n');
 
-/** One line for each kind and reason. `verbs` replace the names of kinds. */
+/** Formats the changes, one line per kind and reason. `verbs` overrides the label of each kind. */
 export function linesOn(changes: readonly ConfigChange[], verbs: Settings = {}): string[] {
   const groups = new Map<string, string[]>();
   for (const { path, kind, reason } of changes) {

@@ -37,7 +37,7 @@ export interface Step {
 }
 
 interface Entry {
-  /** The name, and `<required>` and `[optional]` arguments. */
+  /** The usage line: the action's name, and its `<required>` and `[optional]` arguments. */
   readonly use: string;
   readonly short: string;
   /**

@@ -1,6 +1,6 @@
 /**
- * Crashes that strike while replication lags. On loopback a standby has each commit within a
- * millisecond, so a plain kill loses nothing even if commits do not wait for it.
+ * Crashes nodes while replication is made to lag. On loopback a standby gets each commit within a
+ * millisecond, so a plain kill would lose nothing even with asynchronous replication.
  */
 
 import { type Lab, machineOf, poll, quiet, sleep, until } from '../cluster/lab.ts';

@@ -13,7 +13,7 @@ import type { Context, Injected } from './faults.ts';
 export const HELD_MS = 300;
 const EFFECT_MS_MAX = 60_000;
 
-/** Injects a fault on the nodes' links to etcd, which lets no response through for `heldMs`. */
+/** Injects a fault on the nodes' links to etcd. The fault must block responses for `heldMs`. */
 export function onLinks(
   lab: Lab,
   nodes: readonly string[],

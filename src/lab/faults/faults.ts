@@ -81,13 +81,16 @@ export class Faults {
     });
   }
 
-  /** Undoes a fault `ms` from now, not from its start, since injecting it may take over `ms`. */
+  /** Undoes a fault after `ms`, counted from now because the injection itself may outlast `ms`. */
   async undoAfter(span: FaultSpan, ms: number): Promise<void> {
     await sleep(this.#lab, ms);
     await this.inTurn(() => this.#undo(span));
   }
 
-  /** Undoes the faults, newest first, but the quota last as it needs etcd. Call it in `inTurn`. */
+  /**
+   * Undoes the faults, newest first. `fill-quota` is undone last, because that needs a working
+   * etcd. Call this method within `inTurn`.
+   */
   async undoAll(): Promise<void> {
     const spans = this.active.filter((span) => !this.#active.get(span)?.survivesHeal).reverse();
     const isQuota = ({ action }: FaultSpan): number => Number(action === 'fill-quota');

@@ -1,4 +1,4 @@
-/** The faults that have several names, each of which works as an action, scenario and failure. */
+/** Lists the synonyms of fault names. Each synonym works as an action, a scenario and a failure. */
 
 /** The first name in each row is the preferred one, which the manual and the help use. */
 const SYNONYMS = [

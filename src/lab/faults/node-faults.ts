@@ -123,7 +123,7 @@ export function freezePatroni(context: Context, node: string): Injected {
 export async function freezePostgres(context: Context, node: string): Promise<Injected> {
   const { lab } = context;
   const postmaster = (await runningPostgres(lab, node)).slice(0, 1);
-  // First the postmaster, so that it starts no more children.
+  // Freeze the postmaster first, so that it starts no more children.
   const first = freeze(context, node, 'PostgreSQL', postmaster);
   const children = (await postgresPids(lab, node)).slice(1);
   const rest = freeze(context, node, 'PostgreSQL', children);

@@ -1,4 +1,4 @@
-/** Faults that make replication lag, and a write load, so that the lag also grows in bytes. */
+/** Makes replication lag, and generates write load so that the lag also grows in bytes. */
 
 import { type Lab, until } from '../cluster/lab.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
@@ -19,7 +19,7 @@ export function checkProxied({ nodes, links }: Lab): void {
   throw labError(`this fault needs loopback addresses and no TLS for REST in ${direct}.yml`);
 }
 
-/** Throws if a replication stream escapes the rule. Returns the number of those that it affects. */
+/** Counts the replication streams that `rule` affects. Throws if a stream bypasses the fault. */
 export async function checkStreams(lab: Lab, rule: Rule): Promise<number> {
   const { probes, links, nodes } = lab;
   let count = 0;

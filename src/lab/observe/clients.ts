@@ -9,18 +9,21 @@ import type { Timeline } from './timeline.ts';
 const EVERY_MS = 1000;
 const CONNECT_MS_MAX = 3000;
 const CANCEL_AFTER_MS = 1000;
-/** A commit that waits for this long has been cancelled by the cancelling client. */
+/** The time within which the cancelling client has cancelled a blocked commit. */
 export const CANCELLED_BY_MS = EVERY_MS + CANCEL_AFTER_MS;
 
 interface Writer {
   readonly kind: ClientKind;
-  /** Null if HAProxy or the client chooses the node. */
+  /** The node to write to, or null if HAProxy or the client chooses it. */
   readonly node: string | null;
   /** Sends a write, and fills in its outcome and the node that it reached. */
   readonly send: (write: Write) => Promise<unknown>;
   readonly stop: () => void;
   isBusy: boolean;
-  /** Whether a tick came during a write. The next then starts at once, to avoid a false outage. */
+  /**
+   * Whether the next write became due during the current one. If so, it starts immediately
+   * afterwards, so that the gap is not mistaken for an outage.
+   */
   isDue: boolean;
 }
 
@@ -86,7 +89,7 @@ export class Clients {
     if (writer.isDue) this.#writeIfFree(writer);
   }
 
-  /** A client with one address. Unless it cancels, it opens a connection for each write. */
+  /** Creates a client of one address. Unless `cancels` is set, it reconnects for each write. */
   #clientOf(login: Login, cancels: boolean): Pick<Writer, 'send' | 'stop'> {
     const connection = new Connection(login);
     const canceller = new Connection(login);

@@ -17,7 +17,7 @@ function primaryOf({ probes }: Lab): string | Unknown {
   return { unknown: `${[first, ...others].join(' and ')} are primaries, and either may survive` };
 }
 
-/** Returns the nodes that do not show a row that was written to `primary` from `fromId` on. */
+/** Returns the nodes that do not follow `primary`, or lack its rows with IDs from `fromId` on. */
 function behind({ probes }: Lab, nodes: readonly string[], primary: string, fromId: number) {
   return nodes.filter(
     (node) =>
@@ -107,7 +107,10 @@ async function contentOf({ probes }: Lab, node: string): Promise<Content | Unkno
   }
 }
 
-/** Null if the replica is on the primary's timeline and has no row of its own. */
+/**
+ * Describes how the replica has diverged. Returns null if it is on the primary's timeline and the
+ * primary has all its rows.
+ */
 export function divergenceOf(replica: Content, primary: Content): string | null {
   if (replica.timeline !== primary.timeline) {
     return `${replica.node} does not receive timeline ${primary.timeline} of ${primary.node}`;

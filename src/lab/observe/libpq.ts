@@ -17,7 +17,7 @@ const COMMIT_MS_MAX = 5000;
 /** Orders the hosts for the worst case: each former primary precedes the node that replaced it. */
 export function worstOrder({ nodes, roles }: Pick<LabRecord, 'nodes' | 'roles'>): string[] {
   const promoted = (name: string): number => {
-    // A primary that responds again after a hang has not been promoted again.
+    // Ignore `unresponsive` periods, so that recovering from a hang does not count as a promotion.
     const own = roles.filter(({ node, role }) => node === name && role !== 'unresponsive');
     const from = own.findLastIndex(({ role }) => role !== 'primary') + 1;
     return own[from]?.atMs ?? -1;

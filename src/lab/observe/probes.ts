@@ -34,7 +34,7 @@ interface Probe {
   newestId: number;
   /** The node's last received LSN at the previous poll, and the next row ID at that time. */
   received: { readonly lsn: string | null; readonly nextId: number };
-  /** The node is known to have received WAL after `nextId` had this value. */
+  /** The node is known to have received WAL since the time when this was the next row ID. */
   receivedSinceId: number;
   lastWrite: Write | null;
   /** The timeline's last message about this node's writes. */

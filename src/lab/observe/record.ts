@@ -1,4 +1,7 @@
-/** What a lab has observed, as plain JSON. Times are milliseconds since its probes began. */
+/**
+ * Defines the record of a lab's observations, which is plain JSON. Its times are milliseconds since
+ * the probes began.
+ */
 
 /**
  * The state of a node's PostgreSQL, as a client sees it. A `replica` streams WAL and a `detached`
@@ -14,7 +17,7 @@ interface RoleChange {
 }
 
 export interface Write {
-  /** Unique across nodes. */
+  /** The ID of the written row, which is unique across nodes. */
   readonly id: number;
   /** The node that got the write, or `haproxy` or `libpq` until that client has reached a node. */
   node: string;
@@ -41,7 +44,7 @@ export interface FaultSpan {
 
 /** A time in which the lab could not tell whether a node accepted writes. */
 export interface BlindSpan {
-  /** Null for all nodes. */
+  /** The unobserved node, or null if all nodes were unobserved. */
   readonly node: string | null;
   readonly reason: string;
   readonly fromMs: number;
@@ -51,12 +54,14 @@ export interface BlindSpan {
 
 export interface Message {
   readonly atMs: number;
-  /** A node's name for a line of Patroni's log, `lab` for an action, or `writes` for a probe. */
+  /**
+   * The message's origin: a node's name (Patroni's log), `lab` (an action) or `writes` (a probe).
+   */
   readonly source: string;
   readonly text: string;
 }
 
-/** Each list is in order of time. */
+/** Everything that a lab has observed. Each list is in chronological order. */
 export interface LabRecord {
   readonly nodes: readonly string[];
   /** The time from which the record is complete. Zero until its size limit drops old entries. */
@@ -71,7 +76,7 @@ export interface LabRecord {
   readonly messages: Message[];
 }
 
-/** Limit: entries in each list of a record. One primary's writes reach it in about eleven hours. */
+/** Limit: the most entries in each list of a record, or about 11 hours of one primary's writes. */
 const ENTRIES_MAX = 200_000;
 
 export function emptyRecord(nodes: readonly string[]): LabRecord {

@@ -53,7 +53,7 @@ export async function readEffective(lab: Lab) {
     synchronous_standby_names: parameter('synchronous_standby_names'),
     fsync: parameter('fsync'),
     full_page_writes: parameter('full_page_writes'),
-    /** In MB. */
+    /** The size is in MB. */
     wal_keep_size: parameter('wal_keep_size'),
   };
 }

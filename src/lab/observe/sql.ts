@@ -1,4 +1,4 @@
-/** A persistent connection to one PostgreSQL node, and what its errors mean. */
+/** Keeps a persistent connection to one PostgreSQL node, and classifies its errors. */
 
 import { Socket } from 'node:net';
 import { Client, DatabaseError } from 'pg';
@@ -57,7 +57,7 @@ export class Connection {
       if (this.#open?.client === client) this.close();
     };
     this.#open = { client, socket };
-    // A query in flight gets the error too.
+    // The error need not be reported here, because a query in flight rejects with it too.
     client.on('error', drop).on('end', drop);
     await client.connect().catch((error: unknown) => {
       drop();

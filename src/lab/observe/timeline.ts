@@ -1,11 +1,11 @@
-/** Keeps a lab's record and its clock, and adds the decisions in Patroni's logs to it. */
+/** Keeps a lab's record and clock, and copies Patroni's decisions from its logs into the record. */
 
 import { closeSync, fstatSync, openSync, readSync, statSync } from 'node:fs';
 import { emptyRecord, type LabRecord, type Message, seconds, trim } from './record.ts';
 
 const POLL_MS = 250;
 const READ_BYTES_MAX = 256 * 1024;
-/** Limit: messages remembered as seen, for each source. */
+/** Limit: the most messages remembered per source in order to suppress duplicates. */
 const SEEN_MAX = 500;
 const MESSAGE_LENGTH_MAX = 200;
 
@@ -55,7 +55,7 @@ export class Timeline {
     return performance.now() - this.#originMs;
   }
 
-  /** Records an action of the lab. Each of Patroni's repeated messages then shows once more. */
+  /** Records an action of the lab, and resets the suppression of Patroni's duplicate messages. */
   action(text: string): void {
     this.#seen.clear();
     this.add('lab', text);

@@ -40,7 +40,7 @@ export interface Verdict {
   readonly lost: readonly number[] | Unknown;
   /** The number of rows left out of `lost`, because they were found missing before the window. */
   readonly lostBefore?: number;
-  /** The other nodes, if they do not replicate from `primary`. */
+  /** The nodes other than `primary` that do not replicate from it. */
   readonly notRejoined: readonly string[] | Unknown;
   /** A sentence for each node in `notRejoined`, with PostgreSQL's reason if it gave one. */
   readonly rejoinProblems: readonly string[];
@@ -96,7 +96,7 @@ export function verdictOf(record: LabRecord, window: Span, final: Final | Unknow
 
 function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown): Verdict {
   const [fromMs, toMs] = window;
-  // A write that ended after the window was in flight at its end.
+  // Treat a write that finished after the window as still in flight, with an unknown outcome.
   const writes = record.writes
     .filter(({ startMs, endMs }) => startMs <= toMs && (endMs ?? toMs) >= fromMs)
     .map((w): Write => ((w.endMs ?? 0) > toMs ? { ...w, endMs: null, outcome: 'unknown' } : w));
@@ -124,7 +124,10 @@ function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown
   };
 }
 
-/** Whether a commit replicated before its primary froze. Its late response is no split brain. */
+/**
+ * Whether a write was replicated before its primary froze, and only acknowledged afterwards. Such a
+ * late acknowledgement does not indicate a split brain.
+ */
 function wasOnlyReportedLate(write: Write, all: readonly Write[], final: Final | Unknown): boolean {
   if (isUnknown(final) || isUnknown(final.ids) || !isAcknowledged(write)) return false;
   if (write.endMs - write.startMs <= STALL_MS || !final.ids.has(write.id)) return false;
@@ -167,7 +170,7 @@ function availabilityOf(
       endGap(endMs);
       continue;
     }
-    // The error of one primary is no outage while another one keeps acknowledging.
+    // A failed write is not an outage while another primary keeps acknowledging writes.
     accepting.delete(node);
     hasFailed ||= ![...accepting.values()].some((ms) => endMs - ms <= STALL_MS);
   }
@@ -190,7 +193,7 @@ function splitBrainOf(nodes: readonly string[], writes: readonly Write[], [fromM
   for (const a of all) {
     for (const b of all) {
       if (a === b) continue;
-      // A frozen primary counts as writable only at the end of a stall, when it acknowledges.
+      // A stalled write proves its node writable only at the moment of its acknowledgement.
       const late = a.stalls.filter((stall) =>
         [...b.spans, ...b.stalls].some((s) => overlap(s, stall)),
       );
@@ -205,7 +208,10 @@ function splitBrainOf(nodes: readonly string[], writes: readonly Write[], [fromM
 
 const lastMoment = ([, toMs]: Span): Span => [toMs - WRITE_EVERY_MS, toMs];
 
-/** A node is writable during an acknowledged write, and between two that follow each other. */
+/**
+ * Returns the spans in which `node` was writable: during each acknowledged write, and between
+ * consecutive ones. Also returns the spans of writes that stalled.
+ */
 function writableSpans(writes: readonly Write[], node: string) {
   const own = writes.filter((write) => write.node === node);
   const spans: Span[] = [];
@@ -218,7 +224,7 @@ function writableSpans(writes: readonly Write[], node: string) {
     spans.push(isStall ? lastMoment(span) : span);
     const next = own[i + 1];
     if (next === undefined || !isAcknowledged(next)) continue;
-    // After a longer pause the node has been down or a replica.
+    // A gap longer than `STALL_MS` means that the node was down or a replica in between.
     if (next.startMs - write.endMs <= STALL_MS) spans.push([write.endMs, next.startMs]);
   }
   return { spans: union(spans), stalls };

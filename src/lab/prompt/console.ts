@@ -24,7 +24,7 @@ export const VERBS: readonly { readonly use: string; readonly short: string }[] 
 
 export class Console {
   readonly #session: Session;
-  /** Verdicts and times count from the first action since the lab was last without a fault. */
+  /** The start time for verdicts and timelines: the first action since the lab was fault-free. */
   #sinceMs = 0;
   #printedMs = 0;
   /** The number of commands in progress. They can come from several terminals. */
@@ -88,7 +88,7 @@ export class Console {
     printVerdict(verdict, print);
   }
 
-  /** Returns whether it waited for recovery. */
+  /** Waits for the step's effects to show. Returns whether it waited for the cluster to recover. */
   async #observe(step: Step, ended: Promise<void>, print: Print): Promise<boolean> {
     const { lab, faults } = this.#session;
     const { after } = actionOf(step.action);

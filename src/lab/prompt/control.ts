@@ -1,4 +1,4 @@
-/** How commands reach a running lab: from its prompt, a pipe, or a socket in its directory. */
+/** Passes commands to a running lab from its prompt, a pipe, or a socket in its directory. */
 
 import { once } from 'node:events';
 import { existsSync, lstatSync, rmSync } from 'node:fs';
@@ -56,7 +56,10 @@ export async function readCommands(lab: Lab, perform: Perform, print: Print): Pr
 /** A command's output, and finally its error or null. */
 type Answer = { readonly text: string } | { readonly problem: string | null };
 
-/** Makes `folder` the current directory: a socket's path is limited to about 100 bytes. */
+/**
+ * Listens on the control socket. Changes the working directory to `folder` first, because a
+ * socket's path is limited to about 100 bytes.
+ */
 export async function listen(folder: string): Promise<Server> {
   process.chdir(folder);
   if (existsSync(SOCKET)) {
@@ -75,7 +78,7 @@ export async function listen(folder: string): Promise<Server> {
   return server;
 }
 
-/** Serves one command per connection. After `stop`, the connection stays open until the exit. */
+/** Serves one command per connection. A `stop` keeps its connection open until the lab exits. */
 export function serve(lab: Lab, perform: Perform, socket: Socket): void {
   const tell = (answer: Answer): void => void socket.write(`${JSON.stringify(answer)}\n`);
   // A command continues if its client disconnects.

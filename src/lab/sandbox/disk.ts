@@ -61,12 +61,18 @@ export class Disk {
     writeFileSync(this.outside(path), text, { mode: 0o600, flag: 'a' });
   }
 
-  /** Returns bubblewrap's mount flags. Safety: call it last: it creates symlinks to host paths. */
+  /**
+   * Returns bubblewrap's mount flags. Safety: call this after all writes to the disk, because it
+   * creates symlinks to host paths.
+   */
   mounts(): string[] {
     return ['--bind', this.root, '/', ...this.#host.shared.flatMap((path) => this.#share(path))];
   }
 
-  /** Returns the mount flags for a host path, entry by entry if a part is hidden or writable. */
+  /**
+   * Returns the mount flags for a host path. A directory that contains a hidden or writable path is
+   * mounted entry by entry.
+   */
   #share(path: string): string[] {
     if (!existsSync(path) || [...this.#own].some((own) => isWithin(path, own))) return [];
     const real = realpathSync(path);
@@ -79,7 +85,7 @@ export class Disk {
       symlinkSync(readlinkSync(path), this.outside(path));
       return [];
     }
-    // Skip a symlink that leads outside the shared paths, which alone were searched for sockets.
+    // Skip a symlink that leads outside the shared paths: its target was not searched for sockets.
     if (!this.#host.shared.some((one) => isWithin(real, one))) return [];
     if (!isWritten && !hidden.some((one) => isWithin(one, real))) {
       const stats = statSync(path);

@@ -62,7 +62,10 @@ function installationOf(program: string): string[] {
   );
 }
 
-/** `extra` are the paths that the user shares. Throws `NoSandbox` if a tool is missing. */
+/**
+ * Finds the host's tools, and the paths to share with a sandbox or hide from it. `extra` has the
+ * paths of `--share`. Throws `NoSandbox` if a tool is missing.
+ */
 export async function inspectHost(
   options: Omit<LabOptions, 'dir'>,
   { machines }: Layout,

@@ -1,4 +1,4 @@
-/** What a sandbox is built from: the machines of a user's cluster, and where they find etcd. */
+/** Describes a sandbox's layout: the machines of a user's cluster, and their addresses for etcd. */
 
 import type { Excuse } from '../cluster/lab.ts';
 import type { ConfigChange } from '../config/differences.ts';

@@ -46,7 +46,8 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
   ip(
     [],
     [
-      // Incoming packets for a node's address stay here, but the lab's own are routed to the node.
+      // Deliver incoming packets for a node's address locally, to the lab's proxies. Route only the
+      // packets that the lab itself sends to the node.
       'rule add pref 2 lookup local',
       'rule del pref 0',
       'rule add pref 1 iif lo lookup 100',
@@ -59,7 +60,7 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
     ],
   );
   for (const { node, addresses, restapi } of machines) {
-    // The REST API may have a network of its own.
+    // If the REST APIs have a separate network, call them from this node's own REST address.
     const sourceFor = (to: string): string =>
       !isLocal(restapi.published) &&
       machines.some((other) => other.restapi.published.host === to && other.addresses[0] !== to)
@@ -74,7 +75,7 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
   }
 }
 
-/** Where the lab's clients connect. */
+/** Returns the address at which the lab's clients reach `service` on `machine`. */
 export function accessTo(machine: NodeMachine, service: Service): Endpoint {
   const { listen } = machine[service];
   return isLocal(listen) ? { host: machine.addresses[0], port: RELAY_PORTS[service] } : listen;

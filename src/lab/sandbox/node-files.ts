@@ -27,7 +27,7 @@ interface Sources {
   readonly ca: Authority;
 }
 
-/** A node's own `postgresql` section overrides the dynamic one. */
+/** Returns the section at `path`, with the node's own values overriding the dynamic ones. */
 const effective = (settings: Settings, path: string): Settings => ({
   ...mappingAt(settings, `bootstrap.dcs.${path}`),
   ...mappingAt(settings, path),
@@ -43,7 +43,7 @@ export const archivesOf = (settings: Settings): string[] =>
     .map((path) => resolve(path))
     .filter((path) => !isWithin(path, dataDirIn(settings)) && !isWithin(dataDirIn(settings), path));
 
-/** Undefined if PostgreSQL's configuration files are in the data directory. */
+/** Returns PostgreSQL's configuration directory, or undefined if it is in the data directory. */
 export function configDirIn(settings: Settings): string | undefined {
   const dataDir = dataDirIn(settings);
   const path = resolve(HOME, String(effective(settings, 'postgresql')['config_dir'] || dataDir));
@@ -114,7 +114,10 @@ function writeDirectories({ node, settings }: NodeMachine, disk: Disk): void {
   }
 }
 
-/** A section, the ID of its condition, and its keys for a certificate, a private key and a CA. */
+/**
+ * The sections that can name TLS files. Each row has the section, the ID of the condition to
+ * report, and the settings for the certificate, private key and CA.
+ */
 const CERTIFICATES = [
   ['postgresql.authentication.replication', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
   ['postgresql.authentication.superuser', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],

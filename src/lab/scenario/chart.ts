@@ -1,4 +1,6 @@
-/** The timeline of a result's page: a lane for the cluster, and one for each node. */
+/**
+ * Draws the timeline chart of an HTML report, with a lane for the cluster and one for each node.
+ */
 
 import {
   type ClientKind,
@@ -130,7 +132,9 @@ function legendOf(labels: Readonly<Record<string, string>>): Markup[] {
   return Object.entries(labels).map(([kind, text]) => html`<i class="key ${kind}"></i>${text} `);
 }
 
-/** Later bars cover earlier ones. */
+/**
+ * Returns the bars that show the cluster's availability. Later bars are drawn over earlier ones.
+ */
 function serviceBars({ verdict }: Result, record: LabRecord, endMs: number): Bar[] {
   const bar = (kind: string, text: string, [fromMs, toMs]: readonly [number, number]): Bar => {
     return { fromMs, toMs, kind, label: text };

@@ -16,7 +16,7 @@ import { play } from './run.ts';
 import { parseScenario } from './scenario.ts';
 import { withLab } from './temporary.ts';
 
-/** Relative to dist/. */
+/** The directory of the bundled scenarios, relative to dist/. */
 const SHIPPED = '../docs/patroni/scenarios/';
 
 export const runCommand: Command = {
@@ -82,7 +82,7 @@ async function runScenario(
   const scenario = parseScenario(readTextFile(path, MIB), optionsOf(call));
   update({ description: scenario.description });
   const dir = call.isGiven('dir') ? resolve(call.flag('dir')) : undefined;
-  // An existing lab would keep its own configuration.
+  // Require an empty directory, because an existing lab would ignore the scenario's configuration.
   if (dir && existsSync(dir) && readdirSync(dir).length > 0) throw new Error(`${dir} is not empty`);
   const options = { ...scenario.options, ...(dir && { dir }) };
   await withLab(options, { logPrefix: `${base}.`, print: call.out, signal }, async (session) => {

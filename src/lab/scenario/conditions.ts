@@ -3,7 +3,10 @@
 import type { LabRecord, Role } from '../observe/record.ts';
 import { STALL_MS } from '../observe/verdict.ts';
 
-/** Whether an `until` step is over. `action` has when the latest action began and took effect. */
+/**
+ * Whether an `until` step is over. `action` gives the times at which the latest action began and
+ * took effect.
+ */
 export type Condition = (record: LabRecord, action: Action, nowMs?: number) => boolean;
 
 interface Action {
@@ -30,7 +33,7 @@ export const CONDITIONS: Readonly<Record<string, Condition>> = {
   'new-leader'(record, { fromMs }, nowMs = 0) {
     const roles = rolesAt(record, fromMs);
     const before = record.nodes.filter((_, i) => roles[i] === 'primary');
-    // If no node led when the action began, the previous leader's return is not a new leader.
+    // If no node led when the action began, do not count the previous leader as new if it returns.
     const last = record.roles.findLast(({ role, atMs }) => role === 'primary' && atMs <= fromMs);
     if (before.length === 0 && last !== undefined) before.push(last.node);
     // In strict synchronous mode, the new primary's first commit may wait for a standby.

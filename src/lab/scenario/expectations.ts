@@ -1,4 +1,6 @@
-/** The expectations that a scenario can list. One that the lab could not observe never passes. */
+/**
+ * Defines a scenario's expectations. An expectation that the lab could not observe never passes.
+ */
 
 import type { Topic } from '../config/settings-table.ts';
 import { type ClientKind, type LabRecord, seconds } from '../observe/record.ts';
@@ -101,7 +103,7 @@ export const EXPECTATIONS: readonly Expectation[] = [
   },
 ];
 
-/** The same expectation about the writes of another kind of client. */
+/** Returns a copy of `expectation` that checks the writes of the client `kind`. */
 export function forClient(expectation: Expectation, kind: ClientKind): Expectation {
   const check: Expectation['check'] = ({ clients }, record, limitMs) => {
     const own = clients?.[kind];

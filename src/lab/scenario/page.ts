@@ -1,4 +1,4 @@
-/** A scenario's result as one HTML page, without scripts or other files. */
+/** Renders a scenario's result as one self-contained HTML page without scripts. */
 
 import { seconds } from '../observe/record.ts';
 import { briefOf, CLIENT_NAMES, clientsOf } from '../observe/verdict.ts';

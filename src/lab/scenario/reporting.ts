@@ -1,4 +1,4 @@
-/** What `run` and `check` share: their output directory, exit codes and handling of signals. */
+/** Handles the output directory, exit codes and signals for both `run` and `check`. */
 
 import { readdirSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
@@ -31,7 +31,10 @@ export function removeLogs(base: string): void {
   }
 }
 
-/** Turns signals and uncaught exceptions into an error, so that the exit code is ours. */
+/**
+ * Runs `work`, and turns signals and uncaught exceptions into a rejection, so that the caller
+ * chooses the exit code.
+ */
 export async function untilEnded(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
   const controller = new AbortController();
   const end = (cause: unknown): void =>

@@ -1,4 +1,4 @@
-/** The result of a scenario, which is also its JSON file, and its text and JUnit forms. */
+/** Defines a scenario's result, which is saved as JSON, and formats it as text and JUnit XML. */
 
 import type { Settings } from '../config/options.ts';
 import { describeChanges } from '../config/user-config.ts';
@@ -18,7 +18,7 @@ export interface Check extends Line, Finding {
   readonly conditionIds?: readonly string[];
   /** Only for `check`: the defects found in the files that make this result fail. */
   readonly defects?: readonly string[];
-  /** What the run itself showed, if `defects` or `conditions` have replaced it with a failure. */
+  /** The status that the run observed, if `defects` or `conditions` changed `status` to failed. */
   readonly labStatus?: Finding['status'];
   readonly labObserved?: string;
 }

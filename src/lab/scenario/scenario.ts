@@ -67,7 +67,7 @@ function overridesOf(value: unknown): Settings {
   return overrides;
 }
 
-/** `flags` replace the options in the file. */
+/** Parses and validates a scenario. `flags` override the lab options in the file. */
 export function parseScenario(file: TextFile, flags: Options = {}): Scenario {
   const source = new Source(file);
   source.mapping([], ['description', 'lab', 'steps', 'settle', 'expect']);

@@ -58,7 +58,7 @@ export class Source {
     );
   }
 
-  /** The offset of the key or list item, or else of the nearest one around it. */
+  /** Returns the file offset of the key or list item at `path`, or else of its nearest ancestor. */
   #offsetOf(path: Path): number {
     if (path.length === 0) return 0;
     const { isMap, isNode } = yaml();

@@ -13,8 +13,8 @@ import type { LabOptions } from '../config/options.ts';
 import { openLab, type Session } from '../session.ts';
 
 /**
- * A script that removes the directory when this process dies, which closes its stdin. It first
- * waits for PostgreSQL's PID files to go, because they are needed to stop it.
+ * A script that removes the directory once its stdin closes, which happens when this process dies.
+ * It first waits for the PID files to disappear, because stopping PostgreSQL needs them.
  */
 const REMOVER = `read -r _
 for _ in $(seq 60); do ls "$1"/lab/*/data/postmaster.pid || break; sleep 1; done
@@ -75,7 +75,7 @@ async function inTemporaryDirectory(tmp: string, work: (dir: string) => Promise<
   });
   try {
     await once(remover, 'spawn');
-    // Under root, PostgreSQL runs as another user.
+    // Make the directory accessible, because PostgreSQL runs as another user if the lab is root.
     chmodSync(parent, 0o755);
     await work(join(parent, 'lab'));
   } finally {

@@ -1,4 +1,6 @@
-/** `CallControls` for the calls of one member, cluster or link. */
+/**
+ * Implements `CallControls`, which logs, fails and holds the calls of a member, cluster or link.
+ */
 
 import { assert } from '../../../base/assert.ts';
 import type { Fault } from '../../../base/fault.ts';
@@ -100,8 +102,8 @@ export abstract class ScopedCalls implements CallControls {
   protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
     const text = operationText(this.#scope, name, ...args);
     this.#calls.logged(fault, text, BLOCKING.includes(name));
-    // A link's pause may delay only the client's timers. `fault` counts only traffic, so it would
-    // wrongly be reported as never hit.
+    // Never report a link's pause as unhit: hits count only traffic, but the pause may have delayed
+    // the client's timers.
     if (name === 'pause' && this.#scope.link !== undefined) this.#calls.unhit.forget(fault);
     return fault;
   }

@@ -25,7 +25,8 @@ export function noticingDeviations(caller: Cancellable, method: string): NoteOut
     const outcome = rescue;
     rescue = null;
     if (outcome === null) return;
-    // Removing a lock's key unblocks other waiters, so it is reported even if this call failed.
+    // A call that failed anyway reports no deviation. The exception is the removal of a lock's key,
+    // which unblocks other waiters.
     const hasFailed = caller.cancelled || OUTAGES.includes(codeOf(error));
     if (hasFailed && outcome !== ETCD_OUTCOMES.lockKey) return;
     if (call !== null) call.spared = outcome;

@@ -1,4 +1,4 @@
-/** The call log as text. */
+/** Formats the call log as text. */
 
 import { endOfPrefix, keyOf, keyTextOf, NO_END } from '../../../client/kv/pairs.ts';
 import type { LeaseView } from '../../../lease/lessor.ts';

@@ -174,7 +174,7 @@ export class Interceptor {
       call.fault = 'fail';
       throw failure.strike();
     };
-    // A read that its client has cancelled does not use up a fault, which would have no effect.
+    // A cancelled read must not use up a fault, because its client would never see the effect.
     const isMoot = (): boolean =>
       caller.cancelled && !call.isWrite && (method.repeatable || call.method === 'txn');
     const early = isMoot() ? undefined : rules.hold(call, false);
@@ -202,7 +202,7 @@ export class Interceptor {
       const canApply = wasExecuted && !caller.cancelled;
       if (canApply && reserved?.rule.matches(call)) return reserved;
       reserved?.giveBack();
-      // Look again, because an earlier call may have released its reservation of a fault meanwhile.
+      // Search for a matching fault again, because an earlier call may have given one back.
       return canApply ? take() : undefined;
     };
     hold = confirmed(hold, () => rules.hold(call, true, candidates));

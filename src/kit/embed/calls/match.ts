@@ -1,4 +1,4 @@
-/** Method names, status names and key filters, which faults and the call log share. */
+/** Matches calls by method, status and key, for both faults and call log filters. */
 
 import { Code } from '../../../base/errors.ts';
 import type { Key } from '../../../base/types.ts';

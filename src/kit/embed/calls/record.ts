@@ -1,5 +1,5 @@
 /**
- * What the kit remembers of one call.
+ * Builds the call log's record of one call.
  *
  * Safety: only the fields named here are copied from a message. Values, headers and the requests of
  * the Auth service are never read, so a record cannot contain a password or a token.
@@ -20,7 +20,7 @@ export interface Span {
   readonly rangeEnd: Key;
 }
 
-/** The fields of interest in all requests. Each request has some of them. */
+/** The request fields that the call log records. Each request type has only some of them. */
 interface Request extends Partial<Span>, Partial<TxnRequest> {
   readonly name?: Key;
   readonly leader?: Request | null;

@@ -1,4 +1,4 @@
-/** The faults of `fail` and `hold`: which messages they match, and the calls that a hold keeps. */
+/** Implements the `fail` and `hold` faults: matches them against messages, and keeps held calls. */
 
 import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { InjectedFault } from '../../../base/fault.ts';

@@ -53,7 +53,7 @@ export class InterceptedStream implements Output<Encoded> {
   readonly #parts: StreamParts;
   readonly #requests: Lane = { queue: [], bytes: 0 };
   readonly #responses: Lane = { queue: [], bytes: 0 };
-  /** Whether the application awaits the next response. If not, it counts as background traffic. */
+  /** Whether the application awaits the next response, which is otherwise background traffic. */
   #isAwaited: boolean;
   #isOver = false;
   #onDrain: (() => void) | null = null;

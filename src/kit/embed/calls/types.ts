@@ -117,8 +117,8 @@ export interface CallHoldOptions extends KeyFilter {
   /** How many calls are held. Default: 1, and `Infinity` for `watchEvent`. */
   readonly times?: number;
   /**
-   * Execute the request, and hold its response. It skips the same calls as in `CallFault`. By
-   * default the request is held before it is executed.
+   * Execute the request, and hold its response. The calls that `CallFault.isCarriedOut` skips are
+   * not held. By default the request is held before it is executed.
    */
   readonly isCarriedOut?: boolean;
 }

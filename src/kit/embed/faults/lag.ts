@@ -8,7 +8,7 @@ import { Lane, type OrderPolicy } from '../../../base/order-policy.ts';
 import type { Message } from '../../../raft/messages.ts';
 import type { Peers } from '../../../raft/peers.ts';
 
-/** One commit notice in this many is late, by at most `COMMIT_LAG_MS_MAX`. */
+/** On average, one in this many commit notices is delayed, by at most `COMMIT_LAG_MS_MAX`. */
 const LATE_COMMIT_ONE_IN = 3;
 const COMMIT_LAG_MS_MAX = 20;
 

@@ -51,12 +51,15 @@ const unreachable = (): Error => new Error('the member is unreachable (injected 
 
 export class PeerNetwork {
   readonly faults: FaultSet<PeerRule>;
-  /** Members that must not be contacted: a fork's data still lists those of its origin. */
+  /** The members that a fork must not contact: its copied data still lists the original cluster. */
   readonly strangers: Set<MemberId> = new Set();
   readonly #nodes: readonly NetworkNode[];
   readonly #clock: DelayClock;
   readonly #activity: Activity;
-  /** The messages in flight, by `routeOf`. Manual time waits until each `Stop` is called. */
+  /**
+   * The messages in flight, keyed by `routeOf`. Manual time does not advance until each message's
+   * `Stop` function is called.
+   */
   readonly #inFlight = new Map<string, Stop>();
   /** Each replica's last response to `/version`, which depends only on what it has applied. */
   readonly #versions = new WeakMap<object, { applied: Index; response: PeerResponse }>();
@@ -121,7 +124,7 @@ export class PeerNetwork {
             events.unreachable(id);
             resendTo(id);
           },
-          // Faults do not matter here, because they drop messages but leave connections open.
+          // This check ignores injected faults, which drop messages but leave connections open.
           isLinkSound: (id) => this.#isDirect(self) && this.#isDirect(this.#node(id)),
         }),
       send: (messages) =>
@@ -208,7 +211,7 @@ export class PeerNetwork {
     return response;
   }
 
-  /** Whether `node` is certain to respond at its peer URLs before any time has passed. */
+  /** Whether `node` is certain to respond at its peer URLs without manual time advancing. */
   #isDirect(node: End): boolean {
     return this.#clock.isManual && !this.#isRerouted && node?.isActive === true;
   }

@@ -1,6 +1,7 @@
 /**
- * The hosts behind one `startEtcd`, `startCluster` or `fork`, and what they share: time, network,
- * credentials and clients. A single member is a group of one, so each operation exists once.
+ * Manages the members of one `startEtcd`, `startCluster` or `fork` call, which share their time,
+ * network, credentials and clients. A single member is a group of one, so it needs no separate
+ * code.
  *
  * Invariant: operations that start members or read their state run one at a time, in call order.
  */
@@ -71,7 +72,7 @@ export class Group {
   #linksOpened = 0;
   #tempDir: string | null = null;
   #seed: readonly Pair[] = [];
-  /** The data that `reset` restores for a single in-memory member. Others are seeded again. */
+  /** The data that `reset` restores for a single in-memory member. Other groups are reseeded. */
   #baseline: MemoryDataDir | null = null;
   /** Whether this group created its data, so that it may delete it. */
   #ownsData = false;
@@ -200,7 +201,10 @@ export class Group {
     return this.#operations.run(work).finally(() => this.#pending--);
   }
 
-  /** Like `exclusively`, but at once if nothing is pending, so that members can fail together. */
+  /**
+   * Like `exclusively`, but skips the queue if no operation is pending, so that a test can stop
+   * several members at the same moment.
+   */
   async promptly(work: () => Promise<void>): Promise<void> {
     if (this.#closed !== null) return this.#closed;
     return this.#pending === 0
@@ -209,8 +213,8 @@ export class Group {
   }
 
   /**
-   * Awaits `operation`. If a member is still ready, it then waits until clients have noticed closed
-   * connections, so that their next call does not use one.
+   * Awaits `operation`. Then, if any member is ready, waits until clients have noticed closed
+   * connections, so that their next call is not sent on a dead connection.
    */
   async #whenUsable<T>(operation: Promise<T>): Promise<T> {
     const result = await operation;
@@ -357,7 +361,10 @@ export class Group {
     }
   }
 
-  /** Whether a separately started member has joined. One that never started has no name. */
+  /**
+   * Whether a member from outside this group has joined. Unstarted members, which have no name, do
+   * not count.
+   */
   #hasOutsiders(): boolean {
     const members = newestReplica(this.hosts)?.view().members.list() ?? [];
     return members.some(

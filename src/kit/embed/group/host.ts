@@ -1,6 +1,6 @@
 /**
- * The machine of one embedded member. It alone holds the member's ports, data and local faults, and
- * outlives the member's restarts and resets.
+ * Models the machine of one embedded member. The host owns the member's ports, data and local
+ * faults, and outlives the member's restarts and resets.
  */
 
 import { readdir, rm } from 'node:fs/promises';
@@ -163,7 +163,7 @@ export class Host {
     // Clients of a Unix socket share one address without a port, so their link is unknown.
     const callersLink = ({ address }: Caller): Link | null =>
       address?.includes(':') ? (linkOf(address) ?? null) : null;
-    // Each paused call's link is saved, because the connection that identifies it may close.
+    // Remember each paused call's link, which cannot be looked up once its connection has closed.
     const linksAtPause = new WeakMap<Caller, Link | null>();
     const holderOf = (caller: Caller): Link | null =>
       linksAtPause.get(caller) ?? callersLink(caller);

@@ -1,6 +1,6 @@
 /**
- * The names and peer URLs of an embedded cluster on disk. Its members have stored each other's
- * URLs, so a later `startCluster` on the same directory must listen on the same ports.
+ * Records the names and peer URLs of an embedded cluster in its data directory. The members store
+ * each other's URLs, so a later `startCluster` on that directory must listen on the same ports.
  */
 
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';

@@ -30,7 +30,10 @@ export function hasQuorum(topology: Topology, host: Host): boolean {
   return host.isActive && (leader === undefined ? topology.hosts : [leader]).some(reaches);
 }
 
-/** Whether `host` has yet to serve under `leader` and reach `commit`, with no fault in the way. */
+/**
+ * Whether `host` is still rejoining: no fault separates it from `leader`, but it does not yet serve
+ * under that leader or has not reached the index `commit`.
+ */
 export function isRejoining(
   { network }: Topology,
   host: Host,

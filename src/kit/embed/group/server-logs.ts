@@ -1,4 +1,4 @@
-/** Where the members of one store or cluster log: a logger, outputs, memory, or nowhere. */
+/** Sends the members' logs to a logger, log outputs or memory, or discards them. */
 
 import { logSettings } from '../../../config/command-line.ts';
 import type { Settings } from '../../../config/flags.ts';

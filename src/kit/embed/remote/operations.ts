@@ -1,6 +1,6 @@
 /**
- * What can be done with the kit's objects from outside their thread or process. The thread's
- * methods and the routes of the control API are both derived from this table.
+ * Lists the test kit operations that another thread or process may call. The methods of
+ * `EtcdInThread` and the routes of the control API are both derived from this table.
  */
 
 import type { Fault } from '../../../base/fault.ts';

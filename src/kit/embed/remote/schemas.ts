@@ -1,4 +1,4 @@
-/** The arguments of the kit's operations in JSON Schema, as far as JSON may express them. */
+/** Describes the arguments of the kit's operations in JSON Schema, where JSON can express them. */
 
 import type { WatchEvent } from '../../../client/watch/events.ts';
 import { BEHAVIORS } from '../../../config/behavior.ts';
@@ -145,7 +145,7 @@ export const OPTIONS = fields({
   electionTimeout: about(MILLISECONDS, 'the time without a heartbeat before an election'),
   enableV2: about(BOOLEAN, 'whether to serve the v2 API'),
   heartbeatInterval: about(MILLISECONDS, "the time between the leader's heartbeats"),
-  // Far below this minimum, a member cannot publish its own URLs and fails to start.
+  // With a limit far below 1024, a member cannot publish its own URLs and fails to start.
   maxRequestBytes: about({ type: 'integer', minimum: 1024 }, 'the maximum size of a request'),
   maxTxnOps: about(COUNT, 'the maximum number of operations in a branch of a transaction'),
   quotaBackendBytes: about(COUNT, 'the database size that raises the NOSPACE alarm'),

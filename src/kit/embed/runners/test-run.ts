@@ -1,4 +1,4 @@
-/** One attempt at a test under Jest or `node:test`, which have no fixtures of their own. */
+/** Runs one attempt of a test with its etcd under Jest or `node:test`, which lack fixtures. */
 
 import { ValueError } from '../../../config/go-text.ts';
 import type { EtcdCluster } from '../cluster.ts';
@@ -61,7 +61,7 @@ export class TestRun {
       this.#report(running, error);
       throw error;
     } finally {
-      // etcd on disk closes early, because the runner's hooks may read or delete its directory.
+      // Close an on-disk etcd now, because the runner's hooks may read or delete its directory.
       if (!planOf(etcdOptions).isInMemory && setUps.length === 0) await running.etcd.close();
     }
   }

@@ -36,7 +36,10 @@ const FACTORIES = ['each', 'extend', 'for', 'override', 'runIf', 'scoped', 'skip
 /** A test's metadata must be serializable, so it holds only an index of this list. */
 const declared: Pick<Declaration, 'etcdOptions' | 'origin'>[] = [];
 
-/** Wraps `body` in a function that destructures the fixtures, which Vitest finds by parsing it. */
+/**
+ * Wraps `body` in a function that destructures the fixtures. Vitest parses a test's parameters to
+ * decide which fixtures to set up.
+ */
 type NameFixtures<Context> = (body: Callback) => (row: unknown, context: Context) => unknown;
 
 type Definitions<Context> = {
@@ -97,7 +100,10 @@ function moveToMeta(argument: unknown, timeout: unknown, hasMeta: boolean): unkn
 
 type Tables = Record<'each' | 'for', (...table: unknown[]) => Callback>;
 
-/** Vitest's `each` passes no fixtures, so `for` runs a body that has a parameter for them. */
+/**
+ * Implements `test.each` with fixtures. Vitest's own `each` passes none, so a test body with a
+ * parameter for fixtures runs through `test.for` instead.
+ */
 function each<Context>(
   test: Tables,
   table: unknown[],

@@ -10,7 +10,10 @@ import { MemoryEngine } from '../../../storage/memory-engine.ts';
 
 const ALL_ROWS = { from: '\x01' as RowKey, to: '\xff' as RowKey };
 
-/** `directory` is null for a member on disk. `settings` are for the member that opens the copy. */
+/**
+ * Copies the store of `member`, whose in-memory data is `directory` (null if on disk). `settings`
+ * configure the member that will open the copy.
+ */
 export async function copyStore(
   member: Member,
   directory: MemoryDataDir | null,

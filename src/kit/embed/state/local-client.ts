@@ -17,7 +17,10 @@ import type { Method, StreamMethod, UnaryMethod } from '../../../server/calls/rp
 
 const ROOT: Caller = { ...LOCAL_CALLER, commonName: 'root' };
 
-/** All reads are serializable. A caller that needs current data must let the member catch up. */
+/**
+ * Runs `use` with a direct client of `member`. Its reads are serializable, so a caller that needs
+ * current data must first let the member catch up.
+ */
 export async function withLocalClient<T>(
   member: Member,
   use: (client: EtcdClient) => Promise<T>,

@@ -1,6 +1,7 @@
 /**
- * The keys of one checkpoint, and their comparison with a store. The keys are copied, so compaction
- * cannot affect them. The store's history, if available, only narrows down which keys to compare.
+ * Saves the keys of one checkpoint, and compares them with a store. The keys are copied, so
+ * compaction cannot affect them. The store's history, if available, only narrows down which keys to
+ * compare.
  */
 
 import { EtcdError } from '../../../base/errors.ts';

@@ -26,7 +26,10 @@ export class Activity {
     this.#events++;
   }
 
-  /** Makes `settled` wait for a response, unless `route` is stalled. Call the result on arrival. */
+  /**
+   * Makes `settled` wait for a response, unless `route` is stalled. Call the returned function when
+   * the response arrives.
+   */
   expect(route: string): Stop {
     const request = { route };
     const step = this.#steps;

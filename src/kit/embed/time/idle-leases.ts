@@ -19,7 +19,10 @@ export class IdleLeases {
   #advances = 0;
   #stop: Stop | undefined;
   #hasWarned = false;
-  /** The number of running tests that share the store. `#beforeTests` has the older leases. */
+  /**
+   * The number of running tests that share the store. `#beforeTests` holds the leases that existed
+   * before these tests began.
+   */
   #tests = 0;
   #beforeTests = new Set<LeaseId>();
   /** The leases that finished tests have left behind, and that nobody has renewed since. */
@@ -59,7 +62,8 @@ export class IdleLeases {
 
   /**
    * Stops watching the leases that were granted during the test, so that no later test is blamed
-   * for them. Those of a wider fixture stay watched. Tests that overlap count as one.
+   * for them. Older leases, such as a shared fixture's, stay watched. Overlapping tests count as
+   * one.
    */
   endTest(): void {
     this.#tests = Math.max(0, this.#tests - 1);

@@ -14,13 +14,19 @@ export interface DelayClock extends Clock {
 }
 
 export interface Time {
-  /** The members' clock. They tolerate late timers, so a long advance fires timers in batches. */
+  /**
+   * The members' clock. A long advance fires its timers late and in batches, which members
+   * tolerate.
+   */
   readonly clock: Clock;
   /** The clock for disk and peer delays. Its timers also fire in real time between advances. */
   readonly delayClock: DelayClock;
   /** The clock for link delays: `clientClock`, but its timers do not keep the process alive. */
   readonly linkClock: Clock;
-  /** The clients' clock. It follows `clock`, and real time between advances, so retries work. */
+  /**
+   * The clients' clock. It advances with `clock`, and also runs in real time between advances, so
+   * that clients can retry.
+   */
   readonly clientClock: Clock;
   /** Manual time waits for the work reported here. */
   readonly activity: Activity;
@@ -83,7 +89,10 @@ class ManualTime implements Time {
    */
   #isAdvancing = (): boolean => false;
   readonly #driver = new Exclusive();
-  /** The real time spent outside `#advanceBy` up to `#idleSinceMs`, which is null while it runs. */
+  /**
+   * `#idleMs` sums the real time of past idle periods, in which `#advanceBy` was not running.
+   * `#idleSinceMs` is the start of the current idle period, or null during an advance.
+   */
   #idleMs = 0;
   #idleSinceMs: number | null = systemClock.monotonic();
 
@@ -187,8 +196,9 @@ class ManualTime implements Time {
   }
 
   /**
-   * Starts a timer for a wait within a member's work. A short one fires in real time, or at once
-   * during an advance, where a leap would stretch the wait to seconds.
+   * Starts a timer that a member waits on in the middle of an operation. A short timer fires in
+   * real time, or immediately during an advance, because a jump of manual time would stretch the
+   * wait to seconds.
    */
   #everyAtWork(ms: number, fn: () => void): Stop {
     if (ms > WORK_WAIT_MS_MAX) return this.#everyOrIdle(ms, fn);
@@ -222,8 +232,8 @@ class ManualTime implements Time {
   }
 
   /**
-   * Starts a timer that no leap jumps past. `nowMs` also moves in real time, so a timer on `real`
-   * checks whether it is due.
+   * Starts a timer that fires on time, because manual time never jumps past it. `nowMs` also moves
+   * in real time, so the `real` clock polls the timer too.
    */
   #startExactTimer(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
     const periodMs = Math.max(1, ms);

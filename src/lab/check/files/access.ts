@@ -8,10 +8,10 @@ import type { Settings } from '../../config/options.ts';
 type Answer = 'yes' | 'maybe' | 'no';
 
 export interface Caller {
-  /** Null for physical replication. */
+  /** The database to connect to, or null for physical replication. */
   readonly database: string | null;
   readonly user: string | undefined;
-  /** An IP address or a name. Undefined stands for any other machine. */
+  /** The caller's IP address or host name. Undefined means an arbitrary remote machine. */
   readonly host: string | undefined;
   /** Whether the server offers TLS. */
   readonly tls: Answer;
@@ -80,7 +80,10 @@ export function admits(rules: readonly unknown[], caller: Caller): Admission {
   return { answer, needsPassword: answer === 'yes' && open.every((one) => one.needsPassword) };
 }
 
-/** PostgreSQL uses the first rule that matches, so each possible match is a possible outcome. */
+/**
+ * Evaluates pg_hba rules. PostgreSQL uses the first match, so every rule that may match, up to the
+ * first certain match, is a possible outcome.
+ */
 function firstMatch(rules: readonly unknown[], caller: Caller, isTls: boolean): Admission {
   const methods: string[] = [];
   let isCertain = false;

@@ -154,7 +154,7 @@ export class Addresses {
     const scores = this.#files.map((file) => {
       const others = ['superuser', 'rewind'].filter((role) => this.mayAdmit(file, address, role));
       const isAllowed = this.#isAllowed(file, address) === 'yes';
-      // Access for replication counts for more than the other three kinds together.
+      // Replication access outweighs superuser, rewind and REST API access together.
       return 4 * Number(this.mayAdmit(file, address)) + others.length + Number(isAllowed);
     });
     return scores.reduce((sum, score) => sum + score);

@@ -1,6 +1,6 @@
 /**
- * The files of a user's cluster: one for all nodes or one for each, and the output of
- * `patronictl show-config`. They become the options of a lab, and can be changed.
+ * Turns the files of a user's cluster into lab options, and makes edited copies of the files. They
+ * are one patroni.yml for all nodes or one for each, and the output of `patronictl show-config`.
  */
 
 import { readdirSync, statSync } from 'node:fs';
@@ -29,7 +29,10 @@ export interface NodeFile {
   readonly path: string;
   /** The node's name in the lab, such as pg1. */
   readonly node: string;
-  /** The file's settings, plus the variables and, in `bootstrap.dcs`, the dynamic configuration. */
+  /**
+   * The file's settings, merged with Patroni's environment variables. The dynamic configuration is
+   * under `bootstrap.dcs`.
+   */
   readonly settings: Settings;
   /** The node's environment variables that are not Patroni settings. */
   readonly env: Readonly<Record<string, string>>;
@@ -45,7 +48,7 @@ const NODE_KEY =
   /^(name|scope|namespace|restapi|ctl|log|bootstrap|etcd3?|consul|zookeeper|kubernetes|raft)$/;
 /** Patroni ignores a node's own value of these parameters. */
 const DYNAMIC_ONLY = /^(wal_level|wal_log_hints|wal_keep_(size|segments))$/;
-/** The slot as the lab creates it. Any PostgreSQL has this database and this plugin. */
+/** The database and plugin of the lab's logical slots. Every PostgreSQL has both. */
 const LAB_SLOT = { database: 'postgres', plugin: 'test_decoding' };
 
 function readSource(path: string, isAlone: boolean): Source {

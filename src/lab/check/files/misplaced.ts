@@ -1,4 +1,4 @@
-/** Finds settings that Patroni ignores because they are in the wrong section, and the right one. */
+/** Finds settings that Patroni ignores because they are misplaced, and names the right section. */
 
 import { shownKey } from '../../config/differences.ts';
 import { mappingAt, valueAt } from '../../config/directory.ts';
@@ -12,14 +12,14 @@ const PARAMETERS = `${DCS}.postgresql.parameters`;
 /** Patroni takes these parameters only from the dynamic configuration. */
 const CLUSTER_WIDE =
   /^(wal_(level|keep_(size|segments))|track_commit_timestamp|max_(connections|wal_senders|replication_slots|worker_processes|prepared_transactions|locks_per_transaction))$/;
-/** Other parameters of PostgreSQL that decide a failover. */
+/** Other PostgreSQL parameters that affect the outcome of a failover. */
 const OF_POSTGRES =
   /^(synchronous_(commit|standby_names)|wal_log_hints|hot_standby\w*|archive_\w+|restore_command)$/;
-/** Words that are also common as labels, or as parameters of PostgreSQL. */
+/** Keys too generic to report as misplaced: they also occur as labels or PostgreSQL parameters. */
 const AMBIGUOUS =
   /^(name|type|level|format|dir|hosts?|port|url|key|database|method|auth|username|password)$/;
 
-/** The path at which Patroni reads a setting or section, if it has only one. */
+/** Returns the path at which Patroni reads `key`, or undefined unless that path is unambiguous. */
 function placeOf(key: string): string | undefined {
   if (key === 'pg_hba') return 'postgresql.pg_hba';
   if (/^(use_slots|parameters)$/.test(key)) return `${DCS}.postgresql.${key}`;
@@ -31,7 +31,7 @@ function placeOf(key: string): string | undefined {
 
 /** The paths in a file that Patroni is not known to read. */
 export function* unknownIn(settings: Settings, prefix = ''): Generator<string> {
-  // Users name these themselves: tags, and methods of creating a cluster or a replica.
+  // Skip tags and custom bootstrap or replica methods, because users choose their names.
   const methods = ['method', 'create_replica_methods', 'create_replica_method'];
   const named = methods.flatMap((key) => settings[key] ?? []);
   for (const [key, value] of Object.entries(settings)) {

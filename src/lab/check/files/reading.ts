@@ -1,6 +1,7 @@
 /**
- * Static findings, called readings, on the settings that the lab replaces or leaves out. A setting
- * that would defeat a result fails it, and one that cannot be judged makes it conditional.
+ * Statically analyzes the settings that the lab replaces or leaves out. Each finding is a
+ * "reading". A setting that is known to be wrong fails the affected results, and a setting that
+ * cannot be verified makes them conditional.
  */
 
 import { isIP } from 'node:net';
@@ -36,7 +37,7 @@ export interface Reading {
   /** The ID for `--accept`. It equals `rule`, unless the rule has several kinds of condition. */
   readonly id: string;
   readonly status: 'failed' | 'conditional';
-  /** A sentence for a failure. For a condition, a clause that completes "only if". */
+  /** The finding's text: a sentence if `failed`, or a clause after "only if" if `conditional`. */
   readonly text: string;
   /** The names of the affected checks, keyed by a failure's name or by a key of `KINDS`. */
   readonly affects: Readonly<Record<string, readonly string[]>>;
@@ -81,7 +82,7 @@ export const MACHINE_LOSS = {
 };
 export const REST_CALLS = { failover: [LOST, RESUME], switchover: [RESUME], ...FAILSAFE };
 
-/** The rules that fail a result. A test confirms each on a real Patroni. */
+/** The configuration defects that fail a result. A test confirms each on a real Patroni. */
 export type Defect =
   | 'scope'
   | `same-${'name' | 'address'}`
@@ -113,7 +114,7 @@ export function onlyIf(
 export function readingsOf(cluster: ClusterFiles, allowCommands = false): Reading[] {
   const all = [...onCluster(cluster), ...onSlots(cluster)];
   for (const file of cluster.nodes) {
-    // With one file, nothing is known about the other nodes but that their files are alike.
+    // With a single file, the other nodes are unknown (undefined), and assumed to be set up alike.
     const others = cluster.isPerNode ? cluster.nodes.filter((one) => one !== file) : [undefined];
     all.push(...onAddresses(file), ...onForwarding(file), ...onDcs(file), ...onNode(file, cluster));
     if (!allowCommands) all.push(...onCommands(file));
@@ -237,7 +238,10 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
   }
 }
 
-/** Flags a connect_address that differs from `listen`. That is valid for NAT, not for a pooler. */
+/**
+ * Reports a connect_address that differs from `listen`. The difference is harmless with NAT, but
+ * not with a connection pooler.
+ */
 function* onForwarding(file: NodeFile): Generator<Reading> {
   for (const section of ['postgresql', 'restapi'] as const) {
     const listen = textAt(file, `${section}.listen`);
@@ -296,7 +300,7 @@ function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Re
     }
     const admission = admissionOf(server, caller, use);
     if (admission !== undefined) yield* onHba(server, client, use, admission);
-    // A file without addresses is not that of a real node, and says nothing about access.
+    // Report an unknown pg_hba only for a real node's file, which sets `listen` or `hba_file`.
     else if (postgresqlOf(server, 'listen') ?? parameterOf(server, 'hba_file')) {
       const text = `each node's pg_hba.conf, which the files do not show, admits the other nodes (--pg-hba)`;
       yield onlyIf('pg_hba-unknown', affects, text);
@@ -341,7 +345,7 @@ function* onHba(
 ): Generator<Reading> {
   const { username } = loginOf(client ?? server, role);
   const what = username === undefined ? name : `${name} as ${username}`;
-  // Rules that all nodes share must also admit this node, when it is a standby.
+  // If all nodes share the pg_hba rules, they must also admit this node's address as a standby.
   const isShared = valueAt(server.settings, 'postgresql.pg_hba') === undefined;
   const host = client || isShared ? hostOf(client ?? server, 'postgresql') : undefined;
   if (from(host).answer === 'no') {
@@ -501,7 +505,7 @@ function* onCommands(file: NodeFile): Generator<Reading> {
     const text = `the callbacks do what clients need to reach the new primary (${callbacks.join(', ')})`;
     yield command('callbacks', PROMOTION, text);
   }
-  // The lab replaces archive_command with a no-op, which changes nothing if it already is one.
+  // The lab replaces archive_command with a no-op, so a user's no-op command needs no finding.
   const isIdle = /^((\/usr)?(\/bin\/)?true|cd \.|:|)$/.test(
     String(parameterOf(file, 'archive_command') ?? ''),
   );

@@ -1,4 +1,4 @@
-/** What a node has beside its patroni.yml: environment variables, a pg_hba.conf and host names. */
+/** Reads a node's inputs besides patroni.yml: environment variables, pg_hba.conf and host names. */
 
 import { isIPv4 } from 'node:net';
 import { labError, valueAt } from '../../config/directory.ts';
@@ -8,7 +8,7 @@ import { nested, patched, readText } from '../../config/user-config.ts';
 
 type Variables = Readonly<Record<string, string>>;
 
-/** Each list is empty, has one entry for all nodes, or has one for each. */
+/** The nodes' extra inputs. Each list is empty, or has one shared entry, or one entry per node. */
 export interface Supplements {
   readonly variables: readonly Variables[];
   readonly hba: readonly (readonly string[])[];
@@ -90,7 +90,10 @@ export function readSupplements(pathsOf: (flag: string) => readonly string[]): S
   };
 }
 
-/** The settings of the node at `index`, and those of its variables that are not settings. */
+/**
+ * Applies the environment variables of node `index` to `file`. Returns the resulting settings, the
+ * remaining variables and the node's pg_hba rules.
+ */
 export function supplemented(file: Settings, all: Supplements, index: number) {
   const variables = Object.entries(all.variables[index] ?? all.variables[0] ?? {});
   const fillers = Object.entries(all.inherited).filter(([name]) =>

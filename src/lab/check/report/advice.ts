@@ -98,8 +98,8 @@ export function planAdvice(
     );
   const failures = failuresFor(changed).flatMap((failure) => {
     if (!isPartial || trials.some(({ name }) => name === failure.name)) return failure;
-    // This failure has no baseline run, so it writes no extra WAL: a rejoin that fails for missing
-    // WAL would be blamed on the change.
+    // Add an unselected failure only if it shows a remedy's drawback. It writes no extra WAL,
+    // because without a baseline run a rejoin that lacks WAL would be blamed on the change.
     const showsPrice = remedies.some(({ shownBy }) => shownBy === failure.name);
     return showsPrice ? { ...failure, writesWal: false } : [];
   });

@@ -1,4 +1,4 @@
-/** The result of `check` as one HTML page, without scripts or other files. */
+/** Renders the result of `check` as one self-contained HTML page without scripts. */
 
 import { basename } from 'node:path';
 import { chartOf } from '../../scenario/chart.ts';

@@ -141,10 +141,11 @@ function caseOf(trial: Trial, settings: Effective, file: Settings, names: Requir
   const gone = names.sites.get(/^site-(?:loss|cut)-(.*)/.exec(name)?.[1] ?? '') ?? [];
   const left = names.members.filter((member) => !gone.includes(member));
   const needsThirdSite = failed('writes-resume') && !isQuorum(left, names.members);
-  // A third site makes a failover possible, which must then be safe too.
+  // Adding a third site enables a failover, so the remedies must also make that failover safe.
   const gainsFailover = needsThirdSite && gone.includes('pg1');
   const mayLoseWrites = failed('no-lost-writes') || gainsFailover;
-  // With as many synchronous standbys as the primary's site has nodes, one of them is elsewhere.
+  // If synchronous_node_count is at least the number of nodes in the primary's site, one
+  // synchronous standby must be in another site.
   const siteSize = gone.includes('pg1')
     ? gone.filter((one) => names.nodes.includes(one)).length
     : 0;
@@ -170,7 +171,10 @@ function caseOf(trial: Trial, settings: Effective, file: Settings, names: Requir
 
 type Case = ReturnType<typeof caseOf>;
 
-/** A node's own `postgresql` section overrides the dynamic one. */
+/**
+ * Returns where to set `path`: in the node's own section if it is set there, because that overrides
+ * the dynamic configuration, and otherwise in the dynamic configuration.
+ */
 const placeIn = (file: Settings, path: string): string =>
   valueAt(file, path) === undefined ? `${DCS}.${path}` : path;
 
@@ -220,7 +224,7 @@ function* forRejoin({ trial, settings, file, failed, gainsFailover }: Case): Gen
     const size = `${Math.max(WAL_KEEP_MB, 2 * walMb)}MB`;
     yield { set: { [`${DCS}.postgresql.parameters.wal_keep_size`]: size }, ...TERMS.wal };
   }
-  // Standbys that were only absent have nothing to rewind.
+  // pg_rewind cannot help in `standby-loss`, where the standbys were down but did not diverge.
   if (trial.name === 'standby-loss') return;
   if (!settings.use_pg_rewind) {
     yield { set: { [placeIn(file, 'postgresql.use_pg_rewind')]: true }, ...TERMS.rewind };

@@ -1,4 +1,4 @@
-/** The result of `check`, which is also its JSON file, and its sentences, tables and text. */
+/** Defines the report of `check`, which is saved as JSON, and formats it as text and tables. */
 
 import { linesOn } from '../../config/user-config.ts';
 import { seconds } from '../../observe/record.ts';
@@ -12,7 +12,10 @@ import { countedIn, downtimeOf } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { type Advice, curedBy } from './advice.ts';
 
-/** `name` names the checked files. `status` applies to them without the recommended change. */
+/**
+ * The result of `check`. `name` identifies the checked files, and `status` is their result without
+ * the recommended change.
+ */
 export interface Report
   extends Pick<Result, 'name' | 'status' | 'error' | 'startedAt' | 'durationMs' | 'lab'> {
   /** Whether the check passed, but with at least one conditional result. */
@@ -106,7 +109,7 @@ function commonReasonsOf(trials: readonly Trial[]): string[] {
   });
 }
 
-/** What the run of one failure showed, if there is anything to say. */
+/** Summarizes the problems that one failure's run showed, or returns null if there were none. */
 function outcomeOf(trial: Trial): string | null {
   const { verdict, checks } = trial;
   if (verdict === null) return null;
@@ -168,7 +171,7 @@ function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: T
   const all = countedIn(verdict);
   if (text === 'no-lost-writes') return String(all.flatMap(lostIn).length || 'none');
   if (text === 'one-primary') {
-    // If the lab's repair ended the split, its length says nothing about the configuration.
+    // If a split brain lasted until `heal`, its length says nothing about the configuration.
     const repairMs = steps.find((step) => step.text === 'heal')?.atMs ?? Number.NaN;
     const spans = all.flatMap(({ splitBrain }) => (isUnknown(splitBrain) ? [] : splitBrain.spans));
     if (
@@ -189,7 +192,7 @@ function figureOf(check: Check, verdict: Verdict, { resumes, steps, rebuilt }: T
 /** Footnote marks: a to z, then aa and so on. Digits would look like part of the cell's value. */
 const letterOf = (i: number): string => String.fromCharCode(97 + (i % 26)).repeat(i / 26 + 1);
 
-/** The tables before and after the change, with one list of marks and one of notes. */
+/** Builds the result tables before and after the recommended change. They share their footnotes. */
 export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures' | 'advice'>) {
   const place = ({ name }: Trial): number =>
     failures.findIndex((one) => one.name === name) + 1 || Number.MAX_SAFE_INTEGER;
@@ -239,7 +242,7 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
   return { head, before, after, marks, notes };
 }
 
-/** The three kinds of caveat, apart from the conditions that the tables refer to by letter. */
+/** Returns the report's caveats by heading, without the conditions that are table footnotes. */
 export function caveatsOf(report: Report): [title: string, items: string[]][] {
   const { readings, accepted = [], notTested, lab } = report;
   const { marks, notes } = tablesOf(report);

@@ -25,8 +25,9 @@ function credentialsOf(settings: Settings): [string, string][] {
 }
 
 /**
- * Three or more addresses are taken for the members themselves. Fewer may be a proxy or a part of
- * the cluster, so one member then stands for all. `count` overrides both.
+ * Places the etcd members. If the files list three or more remote addresses, each gets a member. A
+ * shorter list may be a proxy or part of the cluster, so a single member serves all its addresses.
+ * `count` overrides the number of members.
  */
 export function placeEtcd(nodes: readonly NodeFile[], addresses: Addresses, count?: number) {
   const files = nodes.map(({ settings }) => settings);
@@ -73,7 +74,7 @@ export function addEtcdStandIns(
   const lists = nodes.map(({ settings }) => [
     ...new Set(etcdHostsOf(settings).map(({ name }) => hosts.get(name) ?? name)),
   ]);
-  // A file with addresses is that of a real node, whose environment may say where etcd is.
+  // A file with its own addresses is from a real node, which may get etcd's hosts from variables.
   const isReal = ownHostsOf(nodes[0]).length > 0;
   const needsHosts = isReal && standIns.found.every(({ id }) => id !== 'other-dcs');
   // Members placed on a node's machine fail with it. For a machine without members, the lab may

@@ -52,7 +52,10 @@ export async function form(session: Session): Promise<void> {
   }
 }
 
-/** Returns `NotFormed` unless this machine or a stand-in may have kept the cluster from forming. */
+/**
+ * Explains why the cluster did not form. Returns `NotFormed`, which blames the user's files, unless
+ * this machine or the sandbox's changes to the files may be the cause.
+ */
 function explained(lab: Lab, error: unknown, busy: string | null): Error {
   const hasExited = (name: string) => lab.processes.wasStarted(name) && !lab.processes.has(name);
   const isFailing = (node: string) => !isUp(lab, node) && errorsIn(logOf(lab, node)).length > 0;

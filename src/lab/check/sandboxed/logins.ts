@@ -89,12 +89,15 @@ async function tryLogin(lab: Lab, [client, server]: Pair, use: 'replication' | '
   return [fails(`pg_hba-${use}`, use === 'replication' ? FOLLOWING : REWIND, text)];
 }
 
-/** A leader calls its successor before a switchover, and every node in failsafe mode. */
+/**
+ * Tests a REST call from one node to another, if Patroni would make it. A leader calls the
+ * candidate before a switchover, and calls every node in failsafe mode.
+ */
 async function tryRest(lab: Lab, [{ node, settings }, server]: Pair, python: string) {
   const isFailsafe = isOn(valueAt(settings, `${DCS}.failsafe_mode`));
   const isCandidate = canBePromoted(server.settings);
   if (!canBePromoted(settings) || !(isCandidate || isFailsafe)) return [];
-  // Before 3.1.0, Patroni used the certificate of its server if `ctl` had none.
+  // Before 3.1.0, Patroni used the `restapi` certificate as a client if `ctl` had none.
   const fallback = isOlder(lab.versions.patroni, '3.1.0') && mappingAt(settings, 'restapi');
   const { certfile, keyfile } = { ...fallback, ...mappingAt(settings, 'ctl') };
   const files = [certfile, keyfile ?? certfile].map((path) => String(path ?? ''));

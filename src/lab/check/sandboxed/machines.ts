@@ -81,7 +81,7 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   }
   standIns.add('the network', 'each connect_address leads to its node', 'forwarding');
   if (allowCommands) standIns.add('machines', 'commands reach nothing outside the sandbox', null);
-  // Patroni creates the role for pg_rewind in a new cluster, which a running one may lack.
+  // The user's live cluster may lack the pg_rewind role, which Patroni creates only at bootstrap.
   const isLive = cluster.sources.some(({ isDynamic }) => isDynamic);
   standIns.add('directories, database and roles', 'new and empty', isLive ? 'rewind-role' : null);
   // An older Patroni can neither log in at etcd 3.7 nor read its errors.
@@ -113,7 +113,7 @@ function checkComplete(file: NodeFile): void {
   }
 }
 
-/** Gives the node an address, to which its name and hosts resolve unless they have another. */
+/** Assigns the node an IP address, and maps its unresolved name and hosts to that address. */
 function place(file: NodeFile, addresses: Addresses): AddressedNodeFile {
   const hosts = ownHostsOf(file);
   const name = String(file.settings['name'] ?? file.node);
@@ -131,7 +131,7 @@ function copiesOf(
 ): AddressedNodeFile[] {
   const first = must(given[0], 'a cluster has a file');
   const own = ownHostsOf(first);
-  // If etcd runs on this node, its other members are taken to run on the other nodes.
+  // If the first node hosts an etcd member, assume that the other nodes host the other members.
   const etcdHosts = [...new Set(etcdHostsOf(first.settings).map(({ name }) => name))];
   const others = etcdHosts.filter((host) => addresses.find(host) !== first.address);
   const peers = (given.length === 1 && others.length < etcdHosts.length ? others : [])
@@ -152,7 +152,7 @@ function copiesOf(
       const value = valueAt(settings, path);
       if (typeof value === 'string') settings = withValue(settings, path, swap(value));
     }
-    // A node's own rules may list only the other nodes.
+    // A node's access rules may list only its peers, so add copies with the addresses swapped.
     const mirror = (rules: readonly unknown[]): string[] =>
       rules.flatMap((rule) => [
         ...new Set([`${rule}`, `${rule}`.replace(/\b\d+(\.\d+){3}\b/g, swap)]),
@@ -174,7 +174,7 @@ function serviceOf(
   const resolve = (text: unknown): string[] =>
     hostsOf(text).map((host) => (isWildcard(host) ? '*' : (addresses.find(host) ?? '*')));
   const portIn = (text: unknown): number => Number(portOf(String(text)) ?? PORTS[service]);
-  // A connection to 0.0.0.0 stays on the caller's machine.
+  // Treat a published wildcard address as loopback, which is where a connection to 0.0.0.0 goes.
   const published = (resolve(connect ?? listen)[0] ?? '*').replace('*', '127.0.0.1');
   const hosts = resolve(listen).map((host) =>
     host.replace('*', isLoopback(published) ? file.address : published),

@@ -1,4 +1,4 @@
-/** Decides whether a check runs in the sandbox, and says what it means if it does not. */
+/** Decides whether a check runs in the sandbox, and explains the limits of running without it. */
 
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname } from 'node:path';

@@ -161,7 +161,10 @@ function withHba(file: AddressedNodeFile, { added, standIns }: Context): Setting
   return withValue(settings, path, [...own, ...(rules ?? open)]);
 }
 
-/** Turns `ssl` on if logins need it and an unseen postgresql.conf may set it, as Debian's does. */
+/**
+ * Turns `ssl` on if the logins need TLS and the node has a PostgreSQL configuration file that the
+ * lab cannot see. That file may enable `ssl`, as Debian's does.
+ */
 function withSsl(file: AddressedNodeFile, { cluster, standIns }: Context): Settings {
   const hasOtherFile =
     configDirIn(file.settings) !== undefined ||
@@ -194,7 +197,7 @@ function withoutUnrunnable(
     'every node has the libraries, locales and huge pages that the lab left out',
   );
   for (const { path, kind, reason } of filter.changes) {
-    // The lab's database fits into buffers of the default size.
+    // Dropping a buffer size affects no result: the lab's database fits in the default buffers.
     const { condition = /_buffers$/i.test(path) ? null : lacking } = rowOf(keysOf(path));
     const works = onlyIf('left-out', FOLLOWING, `${path} works on every node`, path);
     standIns.add(path, reason, condition === 'left-out' ? works : condition, kind);

@@ -99,7 +99,7 @@ export function withSandbox(
       const verb = work ? 'start' : 'try';
       const { refusals = [] } = await ask({ verb, options: { ...options, dir }, blueprint });
       await work?.(async ({ name: failure, writesWal }, given, logs) => {
-        // The worker looks the failure up by name, so it would miss a change to `writesWal`.
+        // Send `writesWal` as `walBytes`, because the worker receives only the failure's name.
         const walBytes = writesWal ? given.walBytes : 0;
         const demands = { ...given, walBytes, readings: [...refusals, ...given.readings] };
         return must((await ask({ verb: 'run', failure, demands, logs })).outcome, 'an outcome');

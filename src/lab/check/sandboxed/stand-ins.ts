@@ -13,8 +13,8 @@ const RUN =
   /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
 
 /**
- * How a stand-in can itself cause a failure, by the ID of its condition or by its path: what the
- * nodes then log, and the checks that fail. Such a failure is not judged.
+ * The failures that a stand-in can itself cause, keyed by its path or condition ID. Each entry has
+ * a pattern for the nodes' logs, and the affected checks. A matching failure is inconclusive.
  */
 const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>> = {
   // Errors of confined commands that need another host or a privilege. "LOG:" lines are excluded:
@@ -23,7 +23,7 @@ const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>>
     /(Network is unreachable|Could not resolve|Name or service not known|no such host|Read-only file system|\bsudo:)(?<!LOG: .*)/i,
   ],
   restore_command: [/has already been removed|could not find previous WAL record/, CATCH_UP],
-  // The script might have fenced the old primary.
+  // The user's pre_promote script, had it run, might have fenced the old primary.
   pre_promote: [
     /promoted self to leader/,
     { failover: ['one-primary'], hang: ['writes-', 'max-'] },
@@ -41,7 +41,10 @@ const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>>
   'no-password': [/password authentication failed/],
 };
 
-/** The checks that a stand-in can fail, unless `SYMPTOMS` names others. Lost rows always count. */
+/**
+ * The checks whose failure can be blamed on a stand-in, unless `SYMPTOMS` names others. Lost rows
+ * are never excused.
+ */
 const RECOVERY = { any: ['writes-resume', 'max-downtime', 'replicas-rejoin', 'no-missed-changes'] };
 
 export class StandIns {
@@ -54,16 +57,17 @@ export class StandIns {
   constructor(cluster: ClusterFiles, allowCommands = false) {
     this.found = readingsOf(cluster, allowCommands);
     for (const one of this.found) {
-      // These defects show only while a certain node leads, and the failures promote only some.
+      // Keep the defects that show only while a certain node leads, because the runs do not promote
+      // every node.
       const isOfLeader = one.status === 'failed' && /^(restapi-|postgresql-address)/.test(one.id);
       if (!RUN.test(one.id) || (isOfLeader && cluster.isPerNode)) this.#readings.set(one.text, one);
     }
   }
 
   /**
-   * Lists a difference in the report, and makes the results that it could affect conditional.
-   * `condition` is a new condition, or the ID of one in `found` if a lab without a sandbox has the
-   * same difference. It is null only if no failure can depend on the difference.
+   * Reports a difference between the sandbox and the user's setup, and makes the results that it
+   * could affect conditional. `condition` is a new finding, or the ID of a finding in `found` if an
+   * unsandboxed lab has the same difference. Pass null only if the difference can affect no result.
    */
   add(
     path: string,

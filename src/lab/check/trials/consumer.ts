@@ -13,7 +13,10 @@ const MARGIN_MS = 15_000;
  * then copies it and restarts.
  */
 const COPY_CYCLES = 5;
-/** A slot's restart_lsn advances only at a record written every 15 s. Its copies follow later. */
+/**
+ * The timeout for a slot's restart_lsn to advance. That takes a WAL record that PostgreSQL writes
+ * only every 15 s, and the standbys' copies of the slot follow later still.
+ */
 const RESTART_MS_MAX = 60_000;
 const INSERT = /^table etcd_node_lab\.writes: INSERT: .* id\[integer\]:(\d+)$/;
 
@@ -45,7 +48,10 @@ export class Consumer implements Disposable {
   #startLsn = '0/0';
   #timer: NodeJS.Timeout | undefined;
   #reading: Promise<string | null> | null = null;
-  /** Why the slots could not be used, or would not survive a failover, before the failure. */
+  /**
+   * Slot problems found before the failure: why the slots are unusable on the primary, and why they
+   * would not survive a failover to a standby.
+   */
   #lacking: { onPrimary: string | null; onStandby: string | null } = {
     onPrimary: null,
     onStandby: null,

@@ -1,4 +1,4 @@
-/** What the nodes' logs and statistics show, beyond what their clients can see. */
+/** Searches the nodes' logs and statistics for problems that clients cannot see. */
 
 import { type Excuse, type Lab, poll, quiet, sleep } from '../../cluster/lab.ts';
 import { errorsIn, followLog } from '../../cluster/logs.ts';
@@ -18,16 +18,16 @@ export interface Evidence {
   readonly notStarted: readonly string[];
   /** Signs that the sandbox itself may have caused a failure. */
   readonly excuses?: readonly Excuse[];
-  /** The error of a pg_rewind that Patroni has given up. */
+  /** The error of pg_rewind, if Patroni has stopped retrying it. */
   readonly rewindError?: string | undefined;
 }
 
 const MARGIN_MS = 1000;
 
-/** The error of a pg_rewind that has met the other server's Unix socket among its files. */
+/** Matches the error of pg_rewind when it finds a Unix socket in the source's data directory. */
 export const SOCKET_ERROR = /pg_rewind: .*\.s\.PGSQL\.\d+"/;
 
-/** The stand-ins of the sandbox whose symptoms are in these lines of a log. */
+/** Returns the sandbox's changes that may have caused a failure, judging by these log lines. */
 export function excusesFor({ sandbox }: Pick<Lab, 'sandbox'>, lines: readonly string[]): Excuse[] {
   return (sandbox?.excuses ?? []).filter(({ symptom }) => lines.some((line) => symptom.test(line)));
 }
@@ -73,7 +73,7 @@ export async function renewsLeaderKey(lab: Lab, ms: number): Promise<boolean> {
   return (await poll(lab, quiet, 'the leader key', obstacle, ms)) === null;
 }
 
-/** Watches a healthy cluster for one of Patroni's cycles, and for two more if it logs an error. */
+/** Warns of errors that a healthy cluster logs in three consecutive Patroni cycles. */
 export async function recurringErrors(lab: Lab): Promise<Warning[]> {
   const during = async () => {
     const logs = lab.nodes.map((node) => followLog(lab, node));

@@ -14,8 +14,8 @@ export interface Failure {
    */
   readonly steps: (standbys: readonly string[], keepsQuorum: KeepsQuorum) => readonly string[];
   /**
-   * What ends the observation early: any successful writes (`brief`), those on a new primary
-   * (`failover`), or those after the leader key could have expired (`lasting`).
+   * Which successful writes let the lab stop watching early: any writes (`brief`), writes on a new
+   * primary (`failover`), or writes after the leader key could have expired (`lasting`).
    */
   readonly course: 'brief' | 'failover' | 'lasting';
   /** The result depends on the primary's site, so the primary must be pg1. */
@@ -24,9 +24,12 @@ export interface Failure {
   readonly losesDcs?: boolean;
   /** Whether the lab writes `--wal` bytes of WAL before the rejoin, and also before a failover. */
   readonly writesWal?: boolean;
-  /** Why writes may stop until the repair without any fault of the settings. */
+  /** If set, the reason why writes may stop during this failure even with correct settings. */
   readonly mayStop?: string;
-  /** Picks the standby to restart first if writes have stopped, so the primary is not random. */
+  /**
+   * Picks the standby to restart first if writes have stopped, so that the choice of the next
+   * primary is deterministic.
+   */
   readonly returnsFirst?: (standbys: readonly string[]) => string | undefined;
 }
 
@@ -34,9 +37,9 @@ export interface Failure {
 const LAG = 'delay-wal 700ms leader';
 
 /**
- * Crashes the standbys' machines. They fall behind only while the primary writes, which needs
- * etcd's quorum. So after the first, a machine that the quorum needs loses only Patroni and
- * PostgreSQL.
+ * Returns the steps that crash the standbys' machines. Standbys fall behind only while the primary
+ * writes, which needs etcd's quorum. So if a crash other than the first would cost the quorum, that
+ * step kills only Patroni and PostgreSQL.
  */
 function loseStandbys(standbys: readonly string[], keepsQuorum: KeepsQuorum): string[] {
   return standbys.map((node, i) =>
@@ -118,7 +121,7 @@ const STANDBY_THEN_PRIMARY: Failure = {
     'That is as intended: Patroni promotes no node that may lack commits, and only a second synchronous standby would have them',
 };
 
-/** Outside strict mode, a cluster that survives `standby-loss` survives this too. */
+/** This failure runs only in strict synchronous mode. Otherwise `standby-loss` covers it. */
 const STANDBY_CRASH: Failure = {
   name: 'standby-crash',
   description: 'The machine of a synchronous standby dies.',
@@ -148,7 +151,8 @@ export function failuresOf(
     };
     return names.includes('pg1') ? [cut, loss] : [loss];
   });
-  // With one standby, its crash is `standby-loss`, and no node outlives it and the primary.
+  // With two nodes, `STANDBY_CRASH` equals `standby-loss`, and `STANDBY_THEN_PRIMARY` would leave
+  // no node running.
   if (nodes.length === 2) return [...ofSites, ...COMMON];
   return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON, STANDBY_THEN_PRIMARY];
 }

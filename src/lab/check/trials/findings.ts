@@ -20,7 +20,7 @@ import { type Evidence, SOCKET_ERROR } from './evidence.ts';
 import type { Failure } from './failures.ts';
 import { MB } from './wal.ts';
 
-/** What the user and the files ask of a run, beyond surviving its failure. */
+/** The requirements that a run must meet besides surviving its failure, from flags and files. */
 export interface Demands {
   readonly readings: readonly Reading[];
   /** The names of the logical slots. */
@@ -104,7 +104,7 @@ export function checksOf(observation: Observation): Check[] {
     const excused = finding.status === 'failed' && excuse && `${finding.observed}; ${excuse.text}`;
     const why = (!isFact && doubt) || excused;
     const result: Finding = why ? { status: 'unknown', observed: why } : finding;
-    // The table shows the longest downtime of the clients, so that needs no note.
+    // Skip per-client notes on availability: the table already shows the longest downtime.
     const clients = topic === 'availability' ? null : verdict;
     const notes = topic === null ? [] : notesOn(topic, settings, changes, clients);
     notes.push(...notesOnRun(topic, observation));
@@ -146,7 +146,7 @@ function withReadings(check: Check, { failure, demands, changes, record }: Obser
   const actual = hasFailedOver ? ({ ...failure, course: 'failover' } as const) : failure;
   const own = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
   const defects = own.filter(({ status }) => status === 'failed').map(({ text }) => text);
-  // A result that has failed anyway has no condition.
+  // Conditions are attached only to a check that passes.
   const isOpen = check.status === 'passed' && defects.length === 0;
   const tooNew = changes
     .filter(({ kind, reason }) => kind === 'ignored' && reason.includes('needs Patroni'))
@@ -294,7 +294,7 @@ function withinBudget(observation: Observation): Conditional {
   };
 }
 
-/** Strict mode promises that no commit is acknowledged while it is on one node only. */
+/** Checks that strict synchronous mode acknowledged no commit while there was no standby. */
 function writesStop({ record, struckMs, repairedMs, hasPrimary }: Observation): Finding {
   const { length } = record.writes.filter(
     ({ outcome, startMs, endMs }) =>

@@ -96,7 +96,10 @@ export class Runner {
     signal.throwIfAborted();
   }
 
-  /** Runs jobs in one lab while it recovers, since a new lab costs more CPU than a failure. */
+  /**
+   * Runs jobs in one lab for as long as it recovers from each, because starting a lab takes more
+   * CPU time than running a failure.
+   */
   async #runLab(onRefusal?: (refusal: Reading) => void): Promise<void> {
     const { base, tmp, signal } = this.#setup;
     const isUnserved = ({ options }: Job): boolean =>

@@ -24,7 +24,7 @@ export async function preferLocalStandbys({ lab }: Session, print: Print): Promi
   };
   if ((await obstacle()) === null) return;
 
-  // Patroni replaces a standby that disconnects, and then keeps the replacement.
+  // Restart the remote standbys, so that Patroni makes the local ones synchronous and keeps them.
   await Promise.all(remote.map((node) => stopProgram(lab, node, 'SIGTERM')));
   await until(lab, print, "the standbys in the primary's site", obstacle);
   await startIfDown(lab, remote);

@@ -7,7 +7,7 @@ import { STALL_MS } from '../../observe/verdict.ts';
 
 const TICK_MS = 100;
 const WINDOW_TICKS = 50;
-/** Long enough to include the burst with which the previous lab starts. */
+/** The CPU sampling time, long enough to include the previous lab's startup load. */
 const SAMPLE_MS = 3000;
 const IDLE_SHARE_MIN = 0.3;
 const FREE_BYTES_MIN = 512 * 1024 * 1024;

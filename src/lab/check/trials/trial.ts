@@ -44,9 +44,9 @@ export interface Trial extends Result {
   readonly wasTooBusy: boolean;
   /** Whether the trial passed, but with at least one conditional check. */
   readonly isConditional: boolean;
-  /** The WAL that the lab wrote during the failure, and also before a failover. */
+  /** The bytes of extra WAL that the lab wrote during the failure, and also before a failover. */
   readonly walBytes: number;
-  /** The paths of its lab's logs, as a pattern. */
+  /** A glob pattern for the logs of the lab that ran this trial. */
   readonly logs: string;
   /** The nodes that rejoined only as a new copy of the database. */
   readonly rebuilt: readonly string[];
@@ -91,7 +91,7 @@ export function unfinished({ name, description }: Failure, error: string, logs: 
   };
 }
 
-/** The result of files that fail before anything can be measured. */
+/** Returns a result with one failed check, for a setup that fails before anything is measured. */
 export const failedAt = (
   text: string,
   observed: string,
@@ -165,7 +165,7 @@ export async function runTrial(
     failure = withQuorumLoss(failure, gone, lab);
     const struckMs = now();
     const resumes = await watch(session, failure, leader, settings);
-    // A primary whose commits wait for a standby writes WAL all the same, as in a bulk load.
+    // A primary can still write WAL while its commits wait for a standby, as in a bulk load.
     const hasPrimary = resumes || lab.probes.roleOf(leader) === 'primary';
     const skippedWal = walBytes > 0 && !hasPrimary;
     if (walBytes > 0 && hasPrimary) await writeWalDuring(lab, walBytes);
@@ -259,10 +259,11 @@ function keptIn({ writes }: LabRecord, { lost, toMs }: Verdict): number[] {
 }
 
 /**
- * Names a client that lacks two recent commits on `nodes`, begun after `fromMs`, or returns null.
- * The libpq client stays with an old primary for as long as that is read-write. Safety: its commits
- * there count only if they began after the new primary's first commit. Earlier ones do not show
- * that it can write after the failover.
+ * Names a client that lacks two recent commits on `nodes` since `fromMs`, or returns null. The
+ * libpq client stays connected to an old primary while that node is read-write.
+ *
+ * Safety: commits on the old primary count only if they began after the new primary's first commit.
+ * Earlier commits do not show that the client can write after the failover.
  */
 export function whoCannotWrite(
   session: { readonly record: Pick<LabRecord, 'writes' | 'clients'>; now(): number },
@@ -318,7 +319,7 @@ async function recover(session: Session, settings: Effective, deadEnd: () => unk
   let reason: string | null;
   do reason = await settle(lab, faults, quiet, roundMs);
   while (reason !== null && !isHopeless(reason) && session.now() < deadlineMs);
-  // HAProxy finds the primary later than the other clients.
+  // Wait until every client can write, because HAProxy is slower to find the new primary.
   await poll(lab, quiet, 'writes', () => whoCannotWrite(session, 0, lab.nodes), MARGIN_MS);
   return reason === null;
 }

@@ -1,4 +1,6 @@
-/** Gives an idle lab the WAL of a busy database, which decides whether a node can rejoin. */
+/**
+ * Generates as much WAL as a busy database would, since missing WAL can prevent a node's rejoin.
+ */
 
 import { type Lab, poll, quiet, until } from '../../cluster/lab.ts';
 import { followLog } from '../../cluster/logs.ts';
@@ -7,7 +9,7 @@ import { labError, loginOf } from '../../config/directory.ts';
 import { Connection } from '../../observe/sql.ts';
 
 export const MB = 2 ** 20;
-/** Limit: each node of a lab may keep twice this on disk. */
+/** Limit: the most extra WAL to write. Each node may keep twice this amount on disk. */
 const BYTES_MAX = 8192 * MB;
 const SEGMENT_MS_MAX = 60_000;
 /** A logical slot releases WAL only after a record that PostgreSQL writes every 15 s. */
@@ -37,7 +39,7 @@ async function advance(lab: Lab, bytes: number): Promise<string> {
     where state = 'streaming' and flush_lsn < $1`;
   let end = '0/0';
   try {
-    // The first switch only ends the current segment.
+    // The first WAL switch is not counted, because it only ends the current segment.
     for (let written = 0, size = 0; written < bytes; ) {
       written += size;
       const [row] = await connection.query<{ lsn: string; size: number }>(step);
