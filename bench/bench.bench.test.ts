@@ -112,15 +112,20 @@ describe('a benchmark run', () => {
     ['', 'new revisions: found 0, expected 30'],
     ["echo 'Error distribution:'", 'the tool reports errors'],
     ['exit 3', 'exited with 3'],
-  ])('fails if the load tool writes no keys, with the extra shell command "%s" in the tool', async (more, message) => {
-    const tool = join(directory, 'tool');
-    const summary = '\nSummary:\n Total: 1 secs\n Requests/sec: 1\n 99% in 1 secs';
-    writeFileSync(tool, `#!/bin/sh\necho '${summary}'\n${more}\n`, { mode: 0o755 });
-    await expect(bench('--against=none', '--rows=put-1', `--tool=${tool}`)).rejects.toMatchObject({
-      code: 1,
-      stdout: expect.stringMatching(`\\*\\*failed\\*\\*: .*${message}`),
-    });
-  });
+  ])(
+    'fails if the load tool writes no keys, with the extra shell command "%s" in the tool',
+    async (more, message) => {
+      const tool = join(directory, 'tool');
+      const summary = '\nSummary:\n Total: 1 secs\n Requests/sec: 1\n 99% in 1 secs';
+      writeFileSync(tool, `#!/bin/sh\necho '${summary}'\n${more}\n`, { mode: 0o755 });
+      await expect(bench('--against=none', '--rows=put-1', `--tool=${tool}`)).rejects.toMatchObject(
+        {
+          code: 1,
+          stdout: expect.stringMatching(`\\*\\*failed\\*\\*: .*${message}`),
+        },
+      );
+    },
+  );
 
   it('refuses a data directory in memory', () => {
     expect(() => syncMs('/dev/shm')).toThrow('is in memory');
@@ -147,10 +152,13 @@ describe('the benchmark report', () => {
     ['warm.p99', [100.1], '| **1.01**; goal 1 |'],
     ['warm.p99', [70, 90], '| 0.80 (0.70–0.90); goal 1 |'],
     ['cold.netRss', [151], '| **1.51**; goal 1.5 |'],
-  ])('shows the ratio to etcd and the goal if %s measures %j and etcd measures 100', (figure, ours, cell) => {
-    const rounds = ours.map((value) => [value, 100]);
-    expect(report({ 'txn-put': resultOf(figure, rounds) })).toContain(cell);
-  });
+  ])(
+    'shows the ratio to etcd and the goal if %s measures %j and etcd measures 100',
+    (figure, ours, cell) => {
+      const rounds = ours.map((value) => [value, 100]);
+      expect(report({ 'txn-put': resultOf(figure, rounds) })).toContain(cell);
+    },
+  );
 
   it('marks a figure above its limit, and shows no goal against a build other than etcd', () => {
     expect(report({ progress: resultOf('maxMs', [[151, 1]]) })).toContain('**151 / 1**; goal 150');
@@ -225,11 +233,16 @@ describe('the regression guard', () => {
     [[[HEARTBEAT_CALLS_MAX + 1, 9000]], false],
     [[[0]], false],
     [[], false],
-  ])('checks the function calls per heartbeat against a fixed limit, not another build (rounds: %j)', (rounds, passed) => {
-    expect(guard('heartbeat', resultOf('calls', rounds)).passed).toBe(passed);
-  });
+  ])(
+    'checks the function calls per heartbeat against a fixed limit, not another build (rounds: %j)',
+    (rounds, passed) => {
+      expect(guard('heartbeat', resultOf('calls', rounds)).passed).toBe(passed);
+    },
+  );
 
-  it('fails release 0.8.0 for making too many function calls per heartbeat', { timeout: 120_000 }, async () => {
+  it('fails release 0.8.0 for making too many function calls per heartbeat', {
+    timeout: 120_000,
+  }, async () => {
     const dist = `--dist=${await builtRelease('b4a94408')}`;
     await expect(
       bench('--guard', '--rows=heartbeat', '--against=none', dist),

@@ -64,14 +64,17 @@ it.each([
   [9000, [300, 600, 1200, 2400]],
   [100, [300, 150, 75]],
   [0, [300, 150, 75, 37]],
-])('the capacity search, if a cluster can serve %d clients, tries the client counts %j', async (capacity, expected) => {
-  const tried: number[] = [];
-  await runSeries({ first: 300, min: 30, max: 2400 }, async (nodes) => {
-    tried.push(nodes);
-    return nodes <= capacity;
-  });
-  expect(tried).toEqual(expected);
-});
+])(
+  'the capacity search, if a cluster can serve %d clients, tries the client counts %j',
+  async (capacity, expected) => {
+    const tried: number[] = [];
+    await runSeries({ first: 300, min: 30, max: 2400 }, async (nodes) => {
+      tried.push(nodes);
+      return nodes <= capacity;
+    });
+    expect(tried).toEqual(expected);
+  },
+);
 
 describe("the reconnect benchmark's report", () => {
   const good: TrialResult = {
@@ -96,9 +99,12 @@ describe("the reconnect benchmark's report", () => {
     [{ nodes: 600, verdict: 'not recovered' }, '300 (300)'],
     [{ nodes: 600, verdict: 'failed before the event' }, '300 (300)'],
     [{ verdict: 'not recovered' }, 'under 300 (under 300)'],
-  ])('combines a passed 300-node trial and a second trial with the result %j into the capacity "%s"', (other, cell) => {
-    expect(summaryTable([good, { ...good, ...other }])).toContain(`| ${cell} |`);
-  });
+  ])(
+    'combines a passed 300-node trial and a second trial with the result %j into the capacity "%s"',
+    (other, cell) => {
+      expect(summaryTable([good, { ...good, ...other }])).toContain(`| ${cell} |`);
+    },
+  );
 
   it('marks a trial in which the load generator was the bottleneck', () => {
     expect(trialRow(good)).not.toContain('generator');

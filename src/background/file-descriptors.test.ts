@@ -8,9 +8,12 @@ it.each([
   [815, 1024, false],
   [null, 1024, false],
   [5000, null, false],
-])('a warning is logged only if 80 percent of file descriptors are in use (used: %j, limit: %j, warns: %s)', (used, limit, warns) => {
-  const { log, lines } = recordedLog();
-  checkFileDescriptors({ used: () => used, limit: () => limit }, log);
-  const line = { level: 'warn', msg: '80% of file descriptors are used', used, limit };
-  expect(lines).toEqual(warns ? [line] : []);
-});
+])(
+  'a warning is logged only if 80 percent of file descriptors are in use (used: %j, limit: %j, warns: %s)',
+  (used, limit, warns) => {
+    const { log, lines } = recordedLog();
+    checkFileDescriptors({ used: () => used, limit: () => limit }, log);
+    const line = { level: 'warn', msg: '80% of file descriptors are used', used, limit };
+    expect(lines).toEqual(warns ? [line] : []);
+  },
+);

@@ -21,14 +21,20 @@ it.each([limits.sharedPieceBytesMin, 32_767, 32_768])(
   },
 );
 
-it.each([0, 1, 4999])('detached() copies a %i-byte view of a 10 000-byte buffer into memory of its own', (length) => {
-  const copy = detached(Buffer.alloc(10_000, 1).subarray(0, length));
-  expect(Buffer.from(copy.buffer)).toEqual(Buffer.alloc(length, 1));
-});
+it.each([0, 1, 4999])(
+  'detached() copies a %i-byte view of a 10 000-byte buffer into memory of its own',
+  (length) => {
+    const copy = detached(Buffer.alloc(10_000, 1).subarray(0, length));
+    expect(Buffer.from(copy.buffer)).toEqual(Buffer.alloc(length, 1));
+  },
+);
 
-it.each([0, 1, 4096, 4097, 70_000])('CopyPool.copy returns an independent copy of %i bytes', (length) => {
-  const source = Buffer.alloc(length, 1);
-  const copy = new CopyPool().copy(source);
-  source.fill(2);
-  expect(copy.equals(Buffer.alloc(length, 1))).toBe(true);
-});
+it.each([0, 1, 4096, 4097, 70_000])(
+  'CopyPool.copy returns an independent copy of %i bytes',
+  (length) => {
+    const source = Buffer.alloc(length, 1);
+    const copy = new CopyPool().copy(source);
+    source.fill(2);
+    expect(copy.equals(Buffer.alloc(length, 1))).toBe(true);
+  },
+);

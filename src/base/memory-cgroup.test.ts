@@ -15,9 +15,12 @@ it.each([
   ['the root of a namespace', { '/cg/a/b/memory.max': '300\n', '/cg/memory.max': '100\n' }, 100],
   ['memory.high', { '/cg/a/memory.max': '300\n', '/cg/a/memory.high': '250\n' }, 250],
   ['no other group', { '/cg/a/c/memory.max': '300\n' }, NONE],
-])('the cgroup v2 memory limit is the lowest among the group and its ancestors (set by: %s)', (_, files, bytes) => {
-  expect(limitOf('0::/a/b\n', v2Mount('/'), files)).toBe(bytes);
-});
+])(
+  'the cgroup v2 memory limit is the lowest among the group and its ancestors (set by: %s)',
+  (_, files, bytes) => {
+    expect(limitOf('0::/a/b\n', v2Mount('/'), files)).toBe(bytes);
+  },
+);
 
 it('the memory limit is read from a mounted cgroup subtree only if the process belongs to that subtree', () => {
   const files = { '/cg/memory.max': '100\n' };
@@ -29,11 +32,14 @@ it('the memory limit is read from a mounted cgroup subtree only if the process b
 it.each([
   ['200', 200],
   ['9223372036854771712', NONE],
-])('the cgroup v1 memory limit is derived from a hierarchical_memory_limit of %s', (text, bytes) => {
-  const mounts = `40 36 0:36 /pod/c /cg/memory rw - cgroup cgroup rw,memory\n${v2Mount('/')}`;
-  const files = { '/cg/memory/memory.stat': `rss 1\nhierarchical_memory_limit ${text}\n` };
-  expect(limitOf('4:memory:/pod/c\n1:cpu:/\n0::/\n', mounts, files)).toBe(bytes);
-});
+])(
+  'the cgroup v1 memory limit is derived from a hierarchical_memory_limit of %s',
+  (text, bytes) => {
+    const mounts = `40 36 0:36 /pod/c /cg/memory rw - cgroup cgroup rw,memory\n${v2Mount('/')}`;
+    const files = { '/cg/memory/memory.stat': `rss 1\nhierarchical_memory_limit ${text}\n` };
+    expect(limitOf('4:memory:/pod/c\n1:cpu:/\n0::/\n', mounts, files)).toBe(bytes);
+  },
+);
 
 it('no memory limit is found on a system without cgroups', () => {
   expect(limitOf('', '', {})).toBe(NONE);

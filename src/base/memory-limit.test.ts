@@ -14,11 +14,14 @@ it.each([
   [2 ** 64, 256],
   [256 * MIB, 16],
   [16 * MIB, 8],
-])('if Node reports a memory limit of %d bytes, the Raft log cache is limited to %i MiB', async (bytes, cached) => {
-  reportLimit(bytes);
-  const { limits } = await import('./limits.ts');
-  expect(limits.raftLogBytesMax).toBe(cached * MIB);
-});
+])(
+  'if Node reports a memory limit of %d bytes, the Raft log cache is limited to %i MiB',
+  async (bytes, cached) => {
+    reportLimit(bytes);
+    const { limits } = await import('./limits.ts');
+    expect(limits.raftLogBytesMax).toBe(cached * MIB);
+  },
+);
 
 it("a member raises NOSPACE before its key index exceeds the container's memory limit", async () => {
   reportLimit(128 * MIB);

@@ -33,63 +33,66 @@ async function setUp() {
   };
 }
 
-describe.each(['copy', 'new'] as const)('when the store behind an endpoint is replaced (replacement: %s),', (kind) => {
-  it('a mirror reloads its keys and reports the differences as changes', async () => {
-    const { client, another, switchTo } = await setUp();
-    const store = await another(kind);
-    await client.put('a', 'lost');
-    const changes: string[] = [];
-    const mirror = await client.mirror(ALL, {
-      onChange: ({ type, key, value }) => changes.push(`${type} ${key} ${value}`),
-    });
-    await client.put('b', 'lost');
-    await expect.poll(() => mirror.size).toBe(2);
-    await store.client.put('n/a', 'new');
-    await switchTo(store);
-    await expect.poll(() => changes).toEqual(['put b lost', 'put a new', 'delete b ']);
-    expect(mirror.entries()).toEqual([['a', 'new']]);
-  });
-
-  it('a watch throws RevisionRollbackError before it delivers any event of the new store', async () => {
-    const { client, another, switchTo } = await setUp();
-    const store = await another(kind);
-    const watcher = client.watch(ALL);
-    await watcher.ready();
-    if (kind === 'copy') {
+describe.each(['copy', 'new'] as const)(
+  'when the store behind an endpoint is replaced (replacement: %s),',
+  (kind) => {
+    it('a mirror reloads its keys and reports the differences as changes', async () => {
+      const { client, another, switchTo } = await setUp();
+      const store = await another(kind);
       await client.put('a', 'lost');
-      await watcher.next();
-    }
-    for (const value of 'xyz') await store.client.put('n/a', value);
-    await switchTo(store);
-    await expect(watcher.next()).rejects.toBeInstanceOf(RevisionRollbackError);
-    await expect(watcher.next()).rejects.toThrow('the store was replaced');
-  });
+      const changes: string[] = [];
+      const mirror = await client.mirror(ALL, {
+        onChange: ({ type, key, value }) => changes.push(`${type} ${key} ${value}`),
+      });
+      await client.put('b', 'lost');
+      await expect.poll(() => mirror.size).toBe(2);
+      await store.client.put('n/a', 'new');
+      await switchTo(store);
+      await expect.poll(() => changes).toEqual(['put b lost', 'put a new', 'delete b ']);
+      expect(mirror.entries()).toEqual([['a', 'new']]);
+    });
 
-  it("a lock holder's signal aborts, and a waiting lock() fails with LeaseEndedError", async () => {
-    const { client, another, switchTo } = await setUp();
-    const store = await another(kind);
-    // Renewals are off, because they would detect the replacement too.
-    const holder = await client.lock('job', { ttl: 6000 });
-    const waiter = client.lock('job', { ttl: 6000 }).catch((error: unknown) => error);
-    await expect.poll(() => client.count({ prefix: 'job/' })).toBe(2);
-    await switchTo(store);
-    expect(await waiter).toMatchObject({ name: 'LeaseEndedError' });
-    await expect.poll(() => holder.signal.aborted).toBe(true);
-  });
+    it('a watch throws RevisionRollbackError before it delivers any event of the new store', async () => {
+      const { client, another, switchTo } = await setUp();
+      const store = await another(kind);
+      const watcher = client.watch(ALL);
+      await watcher.ready();
+      if (kind === 'copy') {
+        await client.put('a', 'lost');
+        await watcher.next();
+      }
+      for (const value of 'xyz') await store.client.put('n/a', value);
+      await switchTo(store);
+      await expect(watcher.next()).rejects.toBeInstanceOf(RevisionRollbackError);
+      await expect(watcher.next()).rejects.toThrow('the store was replaced');
+    });
 
-  it('an election observer reports the leader in the new store', async () => {
-    const { etcd, client, another, switchTo } = await setUp();
-    const store = await another(kind);
-    await etcd.client.campaign('n/e', 'lost', { ttl: 6000 });
-    await store.client.campaign('n/e', 'new', { ttl: 6000 });
-    const leaders = client.observe('e');
-    expect((await leaders.next()).value?.value).toBe('lost');
-    const next = leaders.next();
-    await client.get('a');
-    await switchTo(store);
-    expect((await next).value?.value).toBe('new');
-  });
-});
+    it("a lock holder's signal aborts, and a waiting lock() fails with LeaseEndedError", async () => {
+      const { client, another, switchTo } = await setUp();
+      const store = await another(kind);
+      // Renewals are off, because they would detect the replacement too.
+      const holder = await client.lock('job', { ttl: 6000 });
+      const waiter = client.lock('job', { ttl: 6000 }).catch((error: unknown) => error);
+      await expect.poll(() => client.count({ prefix: 'job/' })).toBe(2);
+      await switchTo(store);
+      expect(await waiter).toMatchObject({ name: 'LeaseEndedError' });
+      await expect.poll(() => holder.signal.aborted).toBe(true);
+    });
+
+    it('an election observer reports the leader in the new store', async () => {
+      const { etcd, client, another, switchTo } = await setUp();
+      const store = await another(kind);
+      await etcd.client.campaign('n/e', 'lost', { ttl: 6000 });
+      await store.client.campaign('n/e', 'new', { ttl: 6000 });
+      const leaders = client.observe('e');
+      expect((await leaders.next()).value?.value).toBe('lost');
+      const next = leaders.next();
+      await client.get('a');
+      await switchTo(store);
+      expect((await next).value?.value).toBe('new');
+    });
+  },
+);
 
 it("a watch throws CompactedError if its store is replaced by one compacted past the watch's revision", async () => {
   const { client, another, switchTo } = await setUp();

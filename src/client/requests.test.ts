@@ -266,11 +266,14 @@ it.each<[string, Use]>([
   ...['limit', 'revision', 'pageSize', 'order', 'sortBy', 'timeoutMs'].map(
     (name): [string, Use] => [`${name} must be`, (client) => client.keys(ALL, { [name]: 'x' })],
   ),
-])('the client rejects an invalid argument with "%s" and sends no request', async (message, use) => {
-  const { client, calls } = scriptedClient();
-  await expect(async () => use(client)).rejects.toThrow(message);
-  expect(calls).toEqual([]);
-});
+])(
+  'the client rejects an invalid argument with "%s" and sends no request',
+  async (message, use) => {
+    const { client, calls } = scriptedClient();
+    await expect(async () => use(client)).rejects.toThrow(message);
+    expect(calls).toEqual([]);
+  },
+);
 
 it.each([
   [errors.compacted, 'continue from its revision'],

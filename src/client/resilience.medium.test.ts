@@ -70,11 +70,14 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>]>([
   ['an observer', (client) => client.observe('a', { timeoutMs }).next()],
   ['a lock', (client) => client.lock('a', { timeoutMs })],
   ['a mirror', (client) => client.mirror('a', { timeoutMs })],
-])("%s fails with DEADLINE_EXCEEDED at the call's timeout if the server is frozen", async (_, call) => {
-  const { relay, client } = await setUp({}, { ...ROOT, timeoutMs: 3_600_000 });
-  relay.freeze();
-  await expect(call(client)).rejects.toMatchObject({ code: 'DEADLINE_EXCEEDED' });
-});
+])(
+  "%s fails with DEADLINE_EXCEEDED at the call's timeout if the server is frozen",
+  async (_, call) => {
+    const { relay, client } = await setUp({}, { ...ROOT, timeoutMs: 3_600_000 });
+    relay.freeze();
+    await expect(call(client)).rejects.toMatchObject({ code: 'DEADLINE_EXCEEDED' });
+  },
+);
 
 it('the client logs in again for watch and snapshot streams after its token is revoked', async () => {
   const { url, relay, direct, client } = await setUp({}, ROOT);

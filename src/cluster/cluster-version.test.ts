@@ -66,12 +66,15 @@ describe('choosing the cluster version during a downgrade', () => {
     [null, census(null, '3.7.5')],
     ['cluster-version', census('3.8.0', '3.7.5')],
     ['minimal-server-version', census('3.7.0', '3.6.14')],
-  ])('to 3.6 returns %s when the current cluster and member versions are %j', (expected, members) => {
-    const found = downgradedVersionFor(members, '3.6.0');
-    expect('version' in found ? found.version : found.name).toEqual(
-      expected?.startsWith('3') === true ? version(expected) : expected,
-    );
-  });
+  ])(
+    'to 3.6 returns %s when the current cluster and member versions are %j',
+    (expected, members) => {
+      const found = downgradedVersionFor(members, '3.6.0');
+      expect('version' in found ? found.version : found.name).toEqual(
+        expected?.startsWith('3') === true ? version(expected) : expected,
+      );
+    },
+  );
 });
 
 const id = (value: bigint) => value as MemberId;
@@ -173,13 +176,16 @@ it.each([
   { hasData: true, jointChanges: true, expected: [] },
   { hasData: false, jointChanges: true, expected: [set('3.7.0')] },
   { hasData: true, jointChanges: false, expected: [set('3.7.0')] },
-])('the cluster version stays at 3.4 only if v2 data exists and no member runs a newer Go etcd (case %j)', async (row) => {
-  const response = { server: '3.7.5', cluster: '3.4.0', jointChanges: row.jointChanges };
-  const state = { ...replica.state, clusterVersion: '3.4.0', v2: { hasData: row.hasData } };
-  const peers = { version: async () => response };
-  await newClusterVersion({ replica: { ...replica, state }, peers }).decide();
-  expect(proposed).toEqual(row.expected);
-});
+])(
+  'the cluster version stays at 3.4 only if v2 data exists and no member runs a newer Go etcd (case %j)',
+  async (row) => {
+    const response = { server: '3.7.5', cluster: '3.4.0', jointChanges: row.jointChanges };
+    const state = { ...replica.state, clusterVersion: '3.4.0', v2: { hasData: row.hasData } };
+    const peers = { version: async () => response };
+    await newClusterVersion({ replica: { ...replica, state }, peers }).decide();
+    expect(proposed).toEqual(row.expected);
+  },
+);
 
 describe('the leader', () => {
   const tick = async (versions: ClusterVersion, ms: number): Promise<void> => {

@@ -123,10 +123,16 @@ it('a data comparison does not count a learner towards a quorum', async () => {
 it.each([
   [2, 3],
   [3, 2],
-])("a data comparison reports a difference if the local compact revision is %d and the peers' is %d", async (own, other) => {
-  const stores = [own, other, other].map((compactRevision) => ({ writes: 'ab', compactRevision }));
-  expect((await compare(stores)).quorum).toEqual([1n, 2n]);
-});
+])(
+  "a data comparison reports a difference if the local compact revision is %d and the peers' is %d",
+  async (own, other) => {
+    const stores = [own, other, other].map((compactRevision) => ({
+      writes: 'ab',
+      compactRevision,
+    }));
+    expect((await compare(stores)).quorum).toEqual([1n, 2n]);
+  },
+);
 
 it('in a data comparison, a sole voter overrules a learner only if it lists the learner as a member', async () => {
   const learner = { writes: 'a', isLearner: true };

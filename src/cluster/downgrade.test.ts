@@ -112,14 +112,17 @@ it('the downgrade check tolerates a failed proposal, but propagates other errors
   expect(bugs).toEqual([verdict]);
 });
 
-it.each(['poll', 'proposal'] as const)('the downgrade check does not delay a shutdown during its %s', async (step) => {
-  waits[step] = new Promise(() => {});
-  const { pass, periodic } = start();
-  await pass(5100);
-  expect([looks, proposed.length]).toEqual([1, step === 'poll' ? 0 : 1]);
-  expect(await Promise.race([periodic.close().then(() => 'closed'), settle()])).toBe('closed');
-  expect(bugs).toEqual([]);
-});
+it.each(['poll', 'proposal'] as const)(
+  'the downgrade check does not delay a shutdown during its %s',
+  async (step) => {
+    waits[step] = new Promise(() => {});
+    const { pass, periodic } = start();
+    await pass(5100);
+    expect([looks, proposed.length]).toEqual([1, step === 'poll' ? 0 : 1]);
+    expect(await Promise.race([periodic.close().then(() => 'closed'), settle()])).toBe('closed');
+    expect(bugs).toEqual([]);
+  },
+);
 
 it('the downgrade check does not finish a new downgrade that began while it was polling peers', async () => {
   let respond = (): void => {};

@@ -53,10 +53,13 @@ const larger = [2 ** 32, 2 ** 35 - 1, 2 ** 35, 2 ** 42, 2 ** 49, Number.MAX_SAFE
 const leases = [1n, -1n, 127n, 128n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 63n - 1n, -(2n ** 63n)];
 
 describe('decoding a KeyValue', () => {
-  it.each([...numbers, ...larger])('preserves the value %d in the revision and version fields', (n) => {
-    const kv = { ...foo, createRevision: n, modRevision: n, version: n };
-    expect(decodeKeyValue(encodeKeyValue(kv))).toEqual(kv);
-  });
+  it.each([...numbers, ...larger])(
+    'preserves the value %d in the revision and version fields',
+    (n) => {
+      const kv = { ...foo, createRevision: n, modRevision: n, version: n };
+      expect(decodeKeyValue(encodeKeyValue(kv))).toEqual(kv);
+    },
+  );
 
   it.each(leases)('preserves the lease ID %d', (id) => {
     const kv = { ...foo, lease: id as LeaseId };

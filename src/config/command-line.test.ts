@@ -241,13 +241,16 @@ describe('the command-line parser', () => {
     expect(run(['--discovery-proxy=http://x'])).toMatchObject({ kind: 'print', exitCode: 2 });
   });
 
-  it.each(["proxy: 'on'", 'discovery: http://x'])('accepts the removed setting "%s" in a configuration file, with a warning', (file) => {
-    const warning = { level: 'warn', msg: expect.stringContaining('no effect any more') };
-    expect(run([], { file })).toMatchObject({
-      kind: 'run',
-      notes: expect.arrayContaining([expect.objectContaining(warning)]),
-    });
-  });
+  it.each(["proxy: 'on'", 'discovery: http://x'])(
+    'accepts the removed setting "%s" in a configuration file, with a warning',
+    (file) => {
+      const warning = { level: 'warn', msg: expect.stringContaining('no effect any more') };
+      expect(run([], { file })).toMatchObject({
+        kind: 'run',
+        notes: expect.arrayContaining([expect.objectContaining(warning)]),
+      });
+    },
+  );
 
   it('ignores --debug=false without suggesting the debug log level', () => {
     const msg = '--debug is not a setting of etcd 3.7: ignored, use --log-level';

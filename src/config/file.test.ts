@@ -21,11 +21,14 @@ function logged(fields: object) {
 
 const TLS = 'name: a\nclient-transport-security:\n  cert-file: crt\n';
 
-it.each(Object.entries(SAVED_AS))('the configuration parser reads a file saved with %s', (_, save) => {
-  const config = { dataDir: 'données', certFile: 'crt', clientCertAuth: true };
-  const text = `# comment\ndata-dir: données\n${TLS}  client-cert-auth: yes\n`;
-  expect(read(save(text))).toMatchObject({ config });
-});
+it.each(Object.entries(SAVED_AS))(
+  'the configuration parser reads a file saved with %s',
+  (_, save) => {
+    const config = { dataDir: 'données', certFile: 'crt', clientCertAuth: true };
+    const text = `# comment\ndata-dir: données\n${TLS}  client-cert-auth: yes\n`;
+    expect(read(save(text))).toMatchObject({ config });
+  },
+);
 
 it.each([
   ['  client-cert-auth:true\n  trusted-ca-file: ca', 'a space is missing after the colon'],
@@ -44,10 +47,13 @@ it.each([
   ['```', 'remove the Markdown code fence'],
   ['// note', 'comments start with #'],
   ['---\ndata-dir: d', 'a second YAML document'],
-])('the configuration parser refuses the content %j, and names the file, line and cause', (line, cause) => {
-  const error = expect.stringContaining(`${path}: line 4: ${cause}`);
-  expect(read(`${TLS}${line}\n`)).toMatchObject({ exitCode: 1, notes: logged({ error }) });
-});
+])(
+  'the configuration parser refuses the content %j, and names the file, line and cause',
+  (line, cause) => {
+    const error = expect.stringContaining(`${path}: line 4: ${cause}`);
+    expect(read(`${TLS}${line}\n`)).toMatchObject({ exitCode: 1, notes: logged({ error }) });
+  },
+);
 
 it.each([
   ['line 2: invalid UTF-8; save the file as UTF-8', Buffer.from('#\nname: é\n', 'latin1')],

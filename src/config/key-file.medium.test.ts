@@ -51,9 +51,12 @@ it.each([
   expect(() => read(`{"a": "1",\n${entry}}`)).toThrow(`${path}: line 2: ${cause}`);
 });
 
-it.each(['+/8=', '+/8', '-_8', '+/\\n8='])('the key file parser decodes the base64 variant %s', (text) => {
-  expect(read(`{"a": {"base64": "${text}"}}`)).toEqual([['a', Buffer.of(251, 255)]]);
-});
+it.each(['+/8=', '+/8', '-_8', '+/\\n8='])(
+  'the key file parser decodes the base64 variant %s',
+  (text) => {
+    expect(read(`{"a": {"base64": "${text}"}}`)).toEqual([['a', Buffer.of(251, 255)]]);
+  },
+);
 
 it('the key file parser refuses a JavaScript comment, a legacy encoding and every truncation of a JSON file', () => {
   expect(() => read('{\n// note\n"a": "1"}')).toThrow('line 2: an unquoted key');

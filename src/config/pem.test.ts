@@ -9,11 +9,14 @@ const [a = '', b = '', c = ''] = [100, 96, 98].map((size) =>
 );
 const read = (input: Buffer | string): string => normalizePem(input).toString();
 
-it.each(Object.entries(DISABLED_BY))('the PEM reader skips a block with %s, and reads the blocks around it', (_, disable) => {
-  for (const [form, save] of Object.entries(SAVED_AS)) {
-    expect(read(save(disable(a) + b + disable(a) + c + disable(a))), form).toBe(b + c);
-  }
-});
+it.each(Object.entries(DISABLED_BY))(
+  'the PEM reader skips a block with %s, and reads the blocks around it',
+  (_, disable) => {
+    for (const [form, save] of Object.entries(SAVED_AS)) {
+      expect(read(save(disable(a) + b + disable(a) + c + disable(a))), form).toBe(b + c);
+    }
+  },
+);
 
 it('the PEM reader reads blocks that lost their line breaks, up to a comment', () => {
   expect(read(`${a}${b}#${c}`.replaceAll('\n', ' '))).toBe(a + b);

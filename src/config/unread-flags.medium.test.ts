@@ -133,9 +133,12 @@ it.each<[string, Command, readonly string[]]>([
   ['etcdctl/v2', etcdctlV2, ['--no-sync']],
   ['etcdutl', etcdutl, []],
   ['proxy', proxies, []],
-])("every flag that a command of %s declares is read by that command's code", (directory, program, withoutEffect) => {
-  expect(unreadFlags(directory, program)).toEqual(withoutEffect);
-});
+])(
+  "every flag that a command of %s declares is read by that command's code",
+  (directory, program, withoutEffect) => {
+    expect(unreadFlags(directory, program)).toEqual(withoutEffect);
+  },
+);
 
 it('the unread-flag check reports a flag that one command declares and only another command reads', () => {
   const commands = etcdctl.commands?.filter((command) => nameOf(command) === 'put') ?? [];

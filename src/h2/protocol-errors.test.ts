@@ -196,18 +196,21 @@ describe('a stream is reset after', () => {
     ['a refused message', [request(1), data(1, Buffer.of(0, 1, 0, 0, 0))], 1],
     ['a refused header', [request(1, [['content-type', 'text/plain']])], 1],
     ['a protocol error', [request(1), frame(FrameType.WINDOW_UPDATE, 0, 1, word(0))], 1],
-  ])('being closed by %s, with only one RST_STREAM however much data follows', async (_, frames, resets) => {
-    const peer = await Http2Peer.greeted();
-    peer.send(...frames);
-    await peer.settled();
-    peer.send(
-      ...Array.from({ length: 50 }, () => data(1, HELLO)),
-      frame(FrameType.WINDOW_UPDATE, 0, 1, word(1)),
-      frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL)),
-    );
-    await peer.settled();
-    expect(peer.frames.filter(({ type }) => type === FrameType.RST_STREAM)).toHaveLength(resets);
-  });
+  ])(
+    'being closed by %s, with only one RST_STREAM however much data follows',
+    async (_, frames, resets) => {
+      const peer = await Http2Peer.greeted();
+      peer.send(...frames);
+      await peer.settled();
+      peer.send(
+        ...Array.from({ length: 50 }, () => data(1, HELLO)),
+        frame(FrameType.WINDOW_UPDATE, 0, 1, word(1)),
+        frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL)),
+      );
+      await peer.settled();
+      expect(peer.frames.filter(({ type }) => type === FrameType.RST_STREAM)).toHaveLength(resets);
+    },
+  );
 
   it('a pseudo-header after a regular header', async () => {
     const peer = await Http2Peer.greeted();
@@ -378,23 +381,26 @@ describe('the gRPC server', () => {
       8,
       'grpc: received message after decompression larger than max 1000',
     ],
-  ])("rejects a message that is %s, using grpc-go's error text", async (_, encoding, bytes, code, text) => {
-    const told: string[] = [];
-    const peer = await Http2Peer.greeted(
-      (call) => {
-        call.onMessage = () => told.push('message');
-        call.onHalfClose = () => told.push('half-close');
-        call.onCancel = () => told.push('cancel');
-      },
-      { messageBytesMax: BYTES_MAX },
-    );
-    const fields: [string, string][] = encoding === '' ? [] : [['grpc-encoding', encoding]];
-    peer.send(request(1, fields), data(1, bytes, Flag.END_STREAM));
-    const answer = peer.headers(await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM));
-    expect([answer['grpc-status'], answer['grpc-message']]).toEqual([String(code), text]);
-    expect(told).toEqual(['cancel']);
-    expect(peer.connection.streamCount).toBe(0);
-  });
+  ])(
+    "rejects a message that is %s, using grpc-go's error text",
+    async (_, encoding, bytes, code, text) => {
+      const told: string[] = [];
+      const peer = await Http2Peer.greeted(
+        (call) => {
+          call.onMessage = () => told.push('message');
+          call.onHalfClose = () => told.push('half-close');
+          call.onCancel = () => told.push('cancel');
+        },
+        { messageBytesMax: BYTES_MAX },
+      );
+      const fields: [string, string][] = encoding === '' ? [] : [['grpc-encoding', encoding]];
+      peer.send(request(1, fields), data(1, bytes, Flag.END_STREAM));
+      const answer = peer.headers(await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM));
+      expect([answer['grpc-status'], answer['grpc-message']]).toEqual([String(code), text]);
+      expect(told).toEqual(['cancel']);
+      expect(peer.connection.streamCount).toBe(0);
+    },
+  );
 
   it('accepts a compressed message within the size limit', async () => {
     const peer = await Http2Peer.greeted(

@@ -125,13 +125,16 @@ describe('the peer API', () => {
     ['the connected voters are a quorum', [other(2n, 'b'), other(3n, '')], [2n], true],
     ['the new voter is connected', [other(2n, '')], [2n], true],
     ['the joiner is a learner', [other(2n, 'b'), other(3n, '', true)], [], true],
-  ])('fails a downgrade status request at once only if an unstarted voter prevents a quorum (case: %s)', async (_, others, active, reads) => {
-    const { replica } = services;
-    const { members } = replica.view();
-    const all = [...members.list(), ...others];
-    members.list = () => all;
-    replica.peers.activeSinceMs = (id) => (active.includes(id) ? 0 : null);
-    replica.readBarrier = () => Promise.reject(errors.timeout);
-    await expect(api.downgradeEnabled()).rejects.toBe(reads ? errors.timeout : errors.unhealthy);
-  });
+  ])(
+    'fails a downgrade status request at once only if an unstarted voter prevents a quorum (case: %s)',
+    async (_, others, active, reads) => {
+      const { replica } = services;
+      const { members } = replica.view();
+      const all = [...members.list(), ...others];
+      members.list = () => all;
+      replica.peers.activeSinceMs = (id) => (active.includes(id) ? 0 : null);
+      replica.readBarrier = () => Promise.reject(errors.timeout);
+      await expect(api.downgradeEnabled()).rejects.toBe(reads ? errors.timeout : errors.unhealthy);
+    },
+  );
 });

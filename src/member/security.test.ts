@@ -107,9 +107,12 @@ describe('an embedded member with certificates', () => {
       `KeyFile and CertFile must both be present[key: , cert: ${join(process.cwd(), 'x')}]`,
     ],
     [{ cipherSuites: ['x'] }, 'unexpected TLS cipher suite "x"'],
-  ])('fails to start with an error that names the missing TLS setting (options: %j)', async (options, text) => {
-    await expect(start(options)).rejects.toThrow(text);
-  });
+  ])(
+    'fails to start with an error that names the missing TLS setting (options: %j)',
+    async (options, text) => {
+      await expect(start(options)).rejects.toThrow(text);
+    },
+  );
 });
 
 it('a member reuses its auto-TLS certificate after a restart', async () => {

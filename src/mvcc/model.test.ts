@@ -217,7 +217,9 @@ async function checkAll({ model, store, events }: Bench): Promise<void> {
 }
 
 describe.each(Array.from({ length: 20 }, (_, i) => i + 1))('with random seed %d,', (seed) => {
-  it('the MVCC store matches a reference model over random operations', { timeout: 60_000 }, async () => {
+  it('the MVCC store matches a reference model over random operations', {
+    timeout: 60_000,
+  }, async () => {
     const rows = new MemoryRows();
     const store = await KvStore.open(rows, OPTIONS);
     const bench: Bench = {

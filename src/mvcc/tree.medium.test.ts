@@ -90,17 +90,20 @@ describe.each([1, 2, 3, 4])('with random seed %d, the key tree', (seed) => {
   });
 });
 
-it.each(['ascending', 'descending'])('the key tree inserts and deletes thousands of %s keys', (order) => {
-  const tree = new Tree();
-  const keys = Array.from({ length: 20_000 }, (_, i) => String(i).padStart(8, '0'));
-  for (const key of order === 'ascending' ? keys : keys.toReversed()) tree.insert(entryOf(key));
-  tree.assertInvariants();
-  expect(keysBetween(tree, '', null)).toEqual(keys);
-  expect(tree.weightBetween('00000100', '00010100')).toBe(10_000);
-  for (const key of keys) tree.delete(key);
-  tree.assertInvariants();
-  expect(tree.size).toBe(0);
-});
+it.each(['ascending', 'descending'])(
+  'the key tree inserts and deletes thousands of %s keys',
+  (order) => {
+    const tree = new Tree();
+    const keys = Array.from({ length: 20_000 }, (_, i) => String(i).padStart(8, '0'));
+    for (const key of order === 'ascending' ? keys : keys.toReversed()) tree.insert(entryOf(key));
+    tree.assertInvariants();
+    expect(keysBetween(tree, '', null)).toEqual(keys);
+    expect(tree.weightBetween('00000100', '00010100')).toBe(10_000);
+    for (const key of keys) tree.delete(key);
+    tree.assertInvariants();
+    expect(tree.size).toBe(0);
+  },
+);
 
 it('an inverted or empty key range contains no keys', () => {
   const tree = new Tree();

@@ -48,20 +48,23 @@ function leavesOf(tree: Tree): Leaf[] {
 it.each([
   [1, COUNT - 1],
   [2999, 1],
-])('the key tree lists and counts keys correctly after inserts with stride %i and deletes with stride %i', (coming, going) => {
-  const tree = new Tree();
-  for (const key of keysBy(coming)) tree.insert(entryOf(key));
-  expect([tree.insert(entryOf('00007'))?.key, tree.delete('x')]).toEqual(['00007', false]);
-  const copy = tree.copy();
-  const keys = keysBy(going);
-  while (keys.length > 0) {
-    expect(keys.splice(0, 1750).every((key) => tree.delete(key))).toBe(true);
-    expectKeys(tree, keys);
-  }
-  expect(leavesOf(tree)).toHaveLength(1);
-  expectKeys(copy, keysBy(1));
-  expectKeys(Tree.of(leavesOf(copy)), keysBy(1));
-});
+])(
+  'the key tree lists and counts keys correctly after inserts with stride %i and deletes with stride %i',
+  (coming, going) => {
+    const tree = new Tree();
+    for (const key of keysBy(coming)) tree.insert(entryOf(key));
+    expect([tree.insert(entryOf('00007'))?.key, tree.delete('x')]).toEqual(['00007', false]);
+    const copy = tree.copy();
+    const keys = keysBy(going);
+    while (keys.length > 0) {
+      expect(keys.splice(0, 1750).every((key) => tree.delete(key))).toBe(true);
+      expectKeys(tree, keys);
+    }
+    expect(leavesOf(tree)).toHaveLength(1);
+    expectKeys(copy, keysBy(1));
+    expectKeys(Tree.of(leavesOf(copy)), keysBy(1));
+  },
+);
 
 it('the key tree orders long keys that differ only at their ends', () => {
   const keys = ['', '0', '1', '10', '\xff'].map((end) => `b${'x'.repeat(300)}${end}`);

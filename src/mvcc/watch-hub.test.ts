@@ -485,25 +485,31 @@ describe('watchers that catch up in small batches from different revisions', () 
     ['fit into the cache', limits.watchHistoryBytesMax, 2, 1],
     ['evict each other', 0, 2, 3],
     ['are many', 0, 30, 4],
-  ])('load each event from the store only a few times if they %s', async (_, cacheBytes, count, factor) => {
-    const { watchHistoryBytesMax } = limits;
-    Object.assign(limits, { watchHistoryBytesMax: cacheBytes });
-    onTestFinished(() => void Object.assign(limits, { watchHistoryBytesMax }));
-    for (let i = 0; i < REVISIONS; i++) write('+a');
-    const reads = vi.spyOn(store, 'eventsBetween');
-    hub = new WatchHub(store, { yieldToLoop: noPause, monotonic: () => 0 });
-    const starts = Array.from({ length: count }, (_, i) => 2 + (i * REVISIONS) / count);
-    const sinks = starts.map((from) => {
-      const own = Object.assign(new Sink(), { catchUpBytesMax: 2000 });
-      hub.watch(k('a'), NONE, from, own);
-      return own;
-    });
-    await expect.poll(() => hub.laggingCount, { timeout: 20_000 }).toBe(0);
-    const all = Array.from({ length: REVISIONS }, (_, i) => `+a@${i + 2}`);
-    expect(sinks.map(({ seen }) => seen)).toEqual(starts.map((from) => all.slice(from - 2)));
-    const read = reads.mock.settledResults.reduce((sum, { value }) => sum + value.events.length, 0);
-    expect(read).toBeLessThanOrEqual(factor * sinks.flatMap(({ seen }) => seen).length);
-  });
+  ])(
+    'load each event from the store only a few times if they %s',
+    async (_, cacheBytes, count, factor) => {
+      const { watchHistoryBytesMax } = limits;
+      Object.assign(limits, { watchHistoryBytesMax: cacheBytes });
+      onTestFinished(() => void Object.assign(limits, { watchHistoryBytesMax }));
+      for (let i = 0; i < REVISIONS; i++) write('+a');
+      const reads = vi.spyOn(store, 'eventsBetween');
+      hub = new WatchHub(store, { yieldToLoop: noPause, monotonic: () => 0 });
+      const starts = Array.from({ length: count }, (_, i) => 2 + (i * REVISIONS) / count);
+      const sinks = starts.map((from) => {
+        const own = Object.assign(new Sink(), { catchUpBytesMax: 2000 });
+        hub.watch(k('a'), NONE, from, own);
+        return own;
+      });
+      await expect.poll(() => hub.laggingCount, { timeout: 20_000 }).toBe(0);
+      const all = Array.from({ length: REVISIONS }, (_, i) => `+a@${i + 2}`);
+      expect(sinks.map(({ seen }) => seen)).toEqual(starts.map((from) => all.slice(from - 2)));
+      const read = reads.mock.settledResults.reduce(
+        (sum, { value }) => sum + value.events.length,
+        0,
+      );
+      expect(read).toBeLessThanOrEqual(factor * sinks.flatMap(({ seen }) => seen).length);
+    },
+  );
 });
 
 it('a watcher whose cached history was dropped rereads it in batches that start small and double', async () => {

@@ -227,12 +227,15 @@ describe('learner promotion', () => {
     expect(headers['content-type']).toBe('application/json');
   });
 
-  it.each(['', 'x', '-1', '1x', '18446744073709551616', 'ff'])('rejects the invalid member ID %j', async (id) => {
-    expect(await ask('POST', `/members/promote/${id}`)).toMatchObject({
-      status: 404,
-      text: `member ${id} not found in cluster\n`,
-    });
-  });
+  it.each(['', 'x', '-1', '1x', '18446744073709551616', 'ff'])(
+    'rejects the invalid member ID %j',
+    async (id) => {
+      expect(await ask('POST', `/members/promote/${id}`)).toMatchObject({
+        status: 404,
+        text: `member ${id} not found in cluster\n`,
+      });
+    },
+  );
 
   it('allows only POST', async () => {
     const { status, headers } = await ask('GET', '/members/promote/1');
@@ -273,25 +276,28 @@ describe('lease forwarding', () => {
   it.each([
     ['a renewal', (at: PeerClient, url: string) => at.leaseKeepAlive(url, LEASE, never)],
     ['a TTL', (at: PeerClient, url: string) => at.leaseTimeToLive(url, LEASE, false, never)],
-  ])('requests %s on a new connection after all pooled connections have stopped responding', async (_, ask) => {
-    const clock = new HandClock();
-    const pooling = new PeerClient({ clock });
-    onTestFinished(() => pooling.close());
-    using relay = await startRelay(node.url);
-    answering({
-      version: () => '{"etcdserver":"3.7.0","etcdcluster":"3.7.0"}',
-      leaseKeepAlive: async () => 60,
-      leaseTimeToLive: async () => ({ ttl: 12, grantedTtl: 60, keys: [] }),
-    });
-    await Promise.all([1, 2, 3].map(() => pooling.version(relay.url, 1000)));
-    await clock.settle();
-    relay.freeze('/version');
-    const first = ask(pooling, relay.url).catch(String);
-    await clock.settle();
-    await clock.advance(4000);
-    expect(await first).toContain('request timed out');
-    expect(await ask(pooling, relay.url)).toEqual(await ask(client, node.url));
-  });
+  ])(
+    'requests %s on a new connection after all pooled connections have stopped responding',
+    async (_, ask) => {
+      const clock = new HandClock();
+      const pooling = new PeerClient({ clock });
+      onTestFinished(() => pooling.close());
+      using relay = await startRelay(node.url);
+      answering({
+        version: () => '{"etcdserver":"3.7.0","etcdcluster":"3.7.0"}',
+        leaseKeepAlive: async () => 60,
+        leaseTimeToLive: async () => ({ ttl: 12, grantedTtl: 60, keys: [] }),
+      });
+      await Promise.all([1, 2, 3].map(() => pooling.version(relay.url, 1000)));
+      await clock.settle();
+      relay.freeze('/version');
+      const first = ask(pooling, relay.url).catch(String);
+      await clock.settle();
+      await clock.advance(4000);
+      expect(await first).toContain('request timed out');
+      expect(await ask(pooling, relay.url)).toEqual(await ask(client, node.url));
+    },
+  );
 
   it('returns the TTL, with or without keys', async () => {
     const keys = ['a' as Key, '\xff' as Key];
@@ -334,18 +340,21 @@ describe('lease forwarding', () => {
     }
   });
 
-  it.each(['/leases', '/leases/internal'])('rejects a wrong method, a malformed body and an oversized body at %s', async (path) => {
-    expect((await ask('GET', path)).status).toBe(405);
-    expect(await ask('POST', path, Buffer.from('0aff', 'hex'))).toMatchObject({
-      status: 400,
-      text: 'error unmarshalling request\n',
-    });
-    const long = Buffer.alloc(limits.peerRequestBytesMax + 1);
-    expect(await ask('POST', path, long)).toMatchObject({
-      status: 413,
-      text: 'request body too large\n',
-    });
-  });
+  it.each(['/leases', '/leases/internal'])(
+    'rejects a wrong method, a malformed body and an oversized body at %s',
+    async (path) => {
+      expect((await ask('GET', path)).status).toBe(405);
+      expect(await ask('POST', path, Buffer.from('0aff', 'hex'))).toMatchObject({
+        status: 400,
+        text: 'error unmarshalling request\n',
+      });
+      const long = Buffer.alloc(limits.peerRequestBytesMax + 1);
+      expect(await ask('POST', path, long)).toMatchObject({
+        status: 413,
+        text: 'request body too large\n',
+      });
+    },
+  );
 
   it('renews a lease by ID, and disconnects on an empty TTL request', async () => {
     answering({ leaseKeepAlive: async () => 5 });

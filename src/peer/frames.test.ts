@@ -123,32 +123,38 @@ describe('streams captured from etcd 3.4.23', () => {
   it.each([
     ['stream-msgapp-m1-to-m3', M1, M3],
     ['stream-msgapp-m3-to-m1', M3, M1],
-  ] as const)('round-trip through the msgapp codec, whole or in chunks (fixture: %s)', (name, from, to) => {
-    const bytes = fixture(name);
-    const whole = decoded(appendDecoder(from, to), bytes);
-    expect(whole.length).toBeGreaterThan(3);
-    for (const step of [1, 2, 7, 64]) {
-      expect(decoded(appendDecoder(from, to), bytes, step)).toEqual(whole);
-    }
-    const again = encoded(new AppendEncoder(), whole);
-    expect(hex(again)).toBe(hex(shortened(bytes, 'msgapp')));
-  });
+  ] as const)(
+    'round-trip through the msgapp codec, whole or in chunks (fixture: %s)',
+    (name, from, to) => {
+      const bytes = fixture(name);
+      const whole = decoded(appendDecoder(from, to), bytes);
+      expect(whole.length).toBeGreaterThan(3);
+      for (const step of [1, 2, 7, 64]) {
+        expect(decoded(appendDecoder(from, to), bytes, step)).toEqual(whole);
+      }
+      const again = encoded(new AppendEncoder(), whole);
+      expect(hex(again)).toBe(hex(shortened(bytes, 'msgapp')));
+    },
+  );
 
   it.each([
     ['stream-message-m1-to-m3', M1, M3],
     ['stream-message-m3-to-m1', M3, M1],
-  ] as const)('round-trip through the message codec, whole or in chunks (fixture: %s)', (name, from, to) => {
-    const bytes = fixture(name);
-    const whole = decoded(messageDecoder, bytes);
-    expect(whole.length).toBeGreaterThan(100);
-    for (const message of whole) {
-      if (message === null || isLinkHeartbeat(message)) continue;
-      expect([message.from, message.to]).toEqual([from, to]);
-    }
-    expect(decoded(messageDecoder, bytes, 13)).toEqual(whole);
-    const again = encoded(new MessageEncoder(), whole);
-    expect(hex(again)).toBe(hex(shortened(bytes, 'message')));
-  });
+  ] as const)(
+    'round-trip through the message codec, whole or in chunks (fixture: %s)',
+    (name, from, to) => {
+      const bytes = fixture(name);
+      const whole = decoded(messageDecoder, bytes);
+      expect(whole.length).toBeGreaterThan(100);
+      for (const message of whole) {
+        if (message === null || isLinkHeartbeat(message)) continue;
+        expect([message.from, message.to]).toEqual([from, to]);
+      }
+      expect(decoded(messageDecoder, bytes, 13)).toEqual(whole);
+      const again = encoded(new MessageEncoder(), whole);
+      expect(hex(again)).toBe(hex(shortened(bytes, 'message')));
+    },
+  );
 
   it('decode to the expected msgapp messages', () => {
     const stream = bytesOf(`

@@ -151,11 +151,23 @@ describe('a Raft stream request', () => {
     ['below another path', '/raft/stream/message/x/b2', {}, 404, 'invalid path\n'],
     ['without a sender ID', '/raft/stream/message/', {}, 404, 'invalid from\n'],
     ['with a malformed sender ID', '/raft/stream/message/0xb2', {}, 404, 'invalid from\n'],
-    ['with an overlong sender ID', '/raft/stream/message/10000000000000000', {}, 404, 'invalid from\n'],
+    [
+      'with an overlong sender ID',
+      '/raft/stream/message/10000000000000000',
+      {},
+      404,
+      'invalid from\n',
+    ],
     ['for a removed member', '/raft/stream/msgapp/c3', {}, 410, 'removed member\n'],
     ['from a non-member', '/raft/stream/message/d4', {}, 404, 'error sender not found\n'],
     ['addressed to another member', stream, { 'X-Raft-To': 'a2' }, 412, 'to field mismatch\n'],
-    ['with a zero-padded recipient ID', stream, { 'X-Raft-To': '00a1' }, 412, 'to field mismatch\n'],
+    [
+      'with a zero-padded recipient ID',
+      stream,
+      { 'X-Raft-To': '00a1' },
+      412,
+      'to field mismatch\n',
+    ],
     ['without a recipient ID', stream, { 'X-Raft-To': undefined }, 412, 'to field mismatch\n'],
   ])('%s is rejected', async (_, path, headers, status, text) => {
     const answered = await ask({ path, headers: headers ?? {} });

@@ -69,7 +69,10 @@ it('a timer does not fire early if its delay exceeds the maximum of Node timers'
   expect(signals.filter(({ aborted }) => aborted)).toEqual([]);
 });
 
-it.each([-1, 0, 1e-6, 1.5])('timeoutSignal aborts when given a non-positive or fractional timeout of %d ms', async (ms) => {
-  const signal = timeoutSignal(ms);
-  await expect.poll(() => signal.aborted).toBe(true);
-});
+it.each([-1, 0, 1e-6, 1.5])(
+  'timeoutSignal aborts when given a non-positive or fractional timeout of %d ms',
+  async (ms) => {
+    const signal = timeoutSignal(ms);
+    await expect.poll(() => signal.aborted).toBe(true);
+  },
+);

@@ -49,10 +49,13 @@ it.each<[string, string, boolean]>([
   ['fd00:0::1', 'fd00::1', false],
   ['[fd00::1]:2379', 'fd00::1', false],
   ['[fd00::1]', 'fd00::1', true],
-])('NO_PROXY=%j determines whether the host %s uses the proxy (uses it: %s)', (NO_PROXY, host, isProxied) => {
-  const proxy = proxyFor({ HTTPS_PROXY: 'p:1', NO_PROXY }, 'https', { host, port: 2379 });
-  expect(proxy !== null).toBe(isProxied);
-});
+])(
+  'NO_PROXY=%j determines whether the host %s uses the proxy (uses it: %s)',
+  (NO_PROXY, host, isProxied) => {
+    const proxy = proxyFor({ HTTPS_PROXY: 'p:1', NO_PROXY }, 'https', { host, port: 2379 });
+    expect(proxy !== null).toBe(isProxied);
+  },
+);
 
 it('proxyFor chooses HTTP_PROXY or HTTPS_PROXY by protocol, and prefers upper-case variable names', () => {
   const env = {
@@ -75,11 +78,14 @@ it('proxyFor chooses HTTP_PROXY or HTTPS_PROXY by protocol, and prefers upper-ca
   expect(() => proxyFor({ ...env, REQUEST_METHOD: 'GET' }, 'http', TARGET)).toThrow('CGI');
 });
 
-it.each(['socks5', 'https'])('a proxy URL with the unsupported scheme %s causes an error instead of a direct connection', async (scheme) => {
-  const proxy = `${scheme}://127.0.0.1:1`;
-  for (const url of ['http://a.test', 'https://a.test'])
-    await expect(routeTo({ HTTP_PROXY: proxy, HTTPS_PROXY: proxy }, url)).rejects.toThrow(scheme);
-});
+it.each(['socks5', 'https'])(
+  'a proxy URL with the unsupported scheme %s causes an error instead of a direct connection',
+  async (scheme) => {
+    const proxy = `${scheme}://127.0.0.1:1`;
+    for (const url of ['http://a.test', 'https://a.test'])
+      await expect(routeTo({ HTTP_PROXY: proxy, HTTPS_PROXY: proxy }, url)).rejects.toThrow(scheme);
+  },
+);
 
 it('a proxy tunnel delivers bytes that follow the CONNECT response, and times out if no response comes', async () => {
   const server = createServer((socket) =>

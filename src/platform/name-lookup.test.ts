@@ -75,14 +75,17 @@ it('name lookup follows the search domains and the ndots option of resolv.conf',
 it.each([
   ['linux', 0],
   ['darwin', 1],
-])('on %s, unanswered DNS lookups occupy %i pool threads and do not block lookups of other names', async (os, threads) => {
-  const { lookup, resolve4, system } = machine({ 'nsswitch.conf': 'hosts:  files dns\n' }, os);
-  for (let attempt = 0; attempt < 50; attempt++) void lookup.addresses(`dead${attempt % 5}`);
-  expect(await lookup.addresses('m1.lab')).toContain('10.0.0.1');
-  expect(await lookup.names('10.0.0.1')).toEqual(['m1.lab']);
-  expect(system).toHaveBeenCalledTimes(threads);
-  expect(resolve4).toHaveBeenCalledTimes(6);
-});
+])(
+  'on %s, unanswered DNS lookups occupy %i pool threads and do not block lookups of other names',
+  async (os, threads) => {
+    const { lookup, resolve4, system } = machine({ 'nsswitch.conf': 'hosts:  files dns\n' }, os);
+    for (let attempt = 0; attempt < 50; attempt++) void lookup.addresses(`dead${attempt % 5}`);
+    expect(await lookup.addresses('m1.lab')).toContain('10.0.0.1');
+    expect(await lookup.names('10.0.0.1')).toEqual(['m1.lab']);
+    expect(system).toHaveBeenCalledTimes(threads);
+    expect(resolve4).toHaveBeenCalledTimes(6);
+  },
+);
 
 it('name lookup falls back to the system resolver, and does not cache its failures', async () => {
   const { lookup, system } = machine({ 'nsswitch.conf': 'hosts: files mdns4_minimal dns\n' });

@@ -113,14 +113,17 @@ describe('proposals at a follower', () => {
       [200, 1, 200],
       [1, 1, 1],
     ],
-  ])('are forwarded in size-limited batches (bytes per proposal: %j, proposals per batch: %j)', (sizes, counts) => {
-    const raft = follower();
-    for (const size of sizes) raft.propose(new Uint8Array(size));
-    expect(raft.hasReady()).toBe(true);
-    const sent = drain(raft);
-    expect(sent).toMatchObject(counts.map(() => ({ type: 'prop', from: ONE, to: TWO })));
-    expect(sent.map((message) => 'entries' in message && message.entries.length)).toEqual(counts);
-  });
+  ])(
+    'are forwarded in size-limited batches (bytes per proposal: %j, proposals per batch: %j)',
+    (sizes, counts) => {
+      const raft = follower();
+      for (const size of sizes) raft.propose(new Uint8Array(size));
+      expect(raft.hasReady()).toBe(true);
+      const sent = drain(raft);
+      expect(sent).toMatchObject(counts.map(() => ({ type: 'prop', from: ONE, to: TWO })));
+      expect(sent.map((message) => 'entries' in message && message.entries.length)).toEqual(counts);
+    },
+  );
 
   test('are forwarded with the current term if they are restricted to that term, and otherwise with term 0', () => {
     const raft = follower();
@@ -393,23 +396,28 @@ describe('a leader', () => {
   test.each([
     ['steps down if one of the two acknowledges no entries', false, 'follower'],
     ['stays leader while one of the two receives a snapshot', true, 'leader'],
-  ])('that is newly elected and reaches only two of four followers %s', (_, needsSnapshot, state) => {
-    const confState = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE, FOUR, 5n as MemberId] };
-    const hardState = { term: 1, vote: null, commit: 5 };
-    const snapshot = { index: 5, term: 1, confState };
-    const raft = elected({ restored: { hardState, snapshot, confState, entries: [], applied: 5 } });
-    hear(raft, 'vote-resp', { from: THREE });
-    drain(raft);
-    hear(raft, 'app-resp', { index: 6 });
-    if (needsSnapshot) hear(raft, 'app-resp', { from: THREE, index: 5, reject: true });
-    for (let i = 0; i < 110; i++) {
-      expect(raft.state).toBe('leader');
-      for (const from of [TWO, THREE]) hear(raft, 'heartbeat-resp', { from });
-      raft.tick();
+  ])(
+    'that is newly elected and reaches only two of four followers %s',
+    (_, needsSnapshot, state) => {
+      const confState = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE, FOUR, 5n as MemberId] };
+      const hardState = { term: 1, vote: null, commit: 5 };
+      const snapshot = { index: 5, term: 1, confState };
+      const raft = elected({
+        restored: { hardState, snapshot, confState, entries: [], applied: 5 },
+      });
+      hear(raft, 'vote-resp', { from: THREE });
       drain(raft);
-    }
-    expect(raft.state).toBe(state);
-  });
+      hear(raft, 'app-resp', { index: 6 });
+      if (needsSnapshot) hear(raft, 'app-resp', { from: THREE, index: 5, reject: true });
+      for (let i = 0; i < 110; i++) {
+        expect(raft.state).toBe('leader');
+        for (const from of [TWO, THREE]) hear(raft, 'heartbeat-resp', { from });
+        raft.tick();
+        drain(raft);
+      }
+      expect(raft.state).toBe(state);
+    },
+  );
 
   test('sends no heartbeat in the tick in which it loses its quorum', () => {
     const raft = elected();
@@ -477,11 +485,14 @@ describe('a campaign', () => {
     ['CampaignTransfer', 2],
     ['CampaignElection', 1],
     ['Campaign', 1],
-  ])("overrides the leader lease only for a leadership transfer (context: %s, follower's term: %d)", (text, term) => {
-    const raft = follower();
-    hear(raft, 'vote', { from: THREE, term: 2, context: Buffer.from(text) });
-    expect(raft.term).toBe(term);
-  });
+  ])(
+    "overrides the leader lease only for a leadership transfer (context: %s, follower's term: %d)",
+    (text, term) => {
+      const raft = follower();
+      hear(raft, 'vote', { from: THREE, term: 2, context: Buffer.from(text) });
+      expect(raft.term).toBe(term);
+    },
+  );
 
   test("gets a voter's commit index in the response only if the vote request carried a commit index", () => {
     const raft = member();
@@ -515,13 +526,16 @@ describe('a follower', () => {
     expect(raft.term).toBe(1);
   });
 
-  test.each(['app', 'heartbeat'] as const)('responds to a stale %s message with its current term', (type) => {
-    const raft = follower();
-    hear(raft, 'heartbeat', { term: 2 });
-    drain(raft);
-    hear(raft, type, { from: THREE, term: 1 });
-    expect(drain(raft)).toMatchObject([{ type: 'app-resp', to: THREE, term: 2 }]);
-  });
+  test.each(['app', 'heartbeat'] as const)(
+    'responds to a stale %s message with its current term',
+    (type) => {
+      const raft = follower();
+      hear(raft, 'heartbeat', { term: 2 });
+      drain(raft);
+      hear(raft, type, { from: THREE, term: 1 });
+      expect(drain(raft)).toMatchObject([{ type: 'app-resp', to: THREE, term: 2 }]);
+    },
+  );
 
   test('forwards ReadIndex and transfer requests to the leader, and accepts ReadIndex responses', () => {
     const raft = follower();
@@ -570,14 +584,17 @@ describe('a follower', () => {
     ['that its log has', snapshotAt(2), 2],
     ['at its commit index, whatever its term', snapshotAt(1, 0), 1],
     ['below its commit index', snapshotAt(0, 1), 1],
-  ])('keeps its log and acknowledges its commit index when it receives a snapshot %s', (_, snapshot, index) => {
-    const raft = follower();
-    hear(raft, 'app', { entries: [1, 2, 3].map((i) => entry(i, 1)), commit: 1 });
-    drain(raft);
-    hear(raft, 'snap', snapshot);
-    expect([raft.snapshotPending, raft.lastIndex]).toEqual([false, 3]);
-    expect(drain(raft)).toMatchObject([{ type: 'app-resp', index }]);
-  });
+  ])(
+    'keeps its log and acknowledges its commit index when it receives a snapshot %s',
+    (_, snapshot, index) => {
+      const raft = follower();
+      hear(raft, 'app', { entries: [1, 2, 3].map((i) => entry(i, 1)), commit: 1 });
+      drain(raft);
+      hear(raft, 'snap', snapshot);
+      expect([raft.snapshotPending, raft.lastIndex]).toEqual([false, 3]);
+      expect(drain(raft)).toMatchObject([{ type: 'app-resp', index }]);
+    },
+  );
 
   test('writes a second snapshot that arrives during the write of the first', () => {
     const raft = follower();
@@ -613,9 +630,12 @@ test.each([
   [{ voters: [TWO] }, false, false],
   [{ voters: [ONE, TWO] }, false, false],
   [{ voters: [ONE], votersOutgoing: [TWO] }, false, false],
-])('Raft detects whether it is the only voter or member (configuration: %o, isSingleVoter=%s, isSingleMember=%s)', (config, voter, alone) => {
-  expect(member({ config })).toMatchObject({ isSingleVoter: voter, isSingleMember: alone });
-});
+])(
+  'Raft detects whether it is the only voter or member (configuration: %o, isSingleVoter=%s, isSingleMember=%s)',
+  (config, voter, alone) => {
+    expect(member({ config })).toMatchObject({ isSingleVoter: voter, isSingleMember: alone });
+  },
+);
 
 test('a Ready is not idle if it has a write, entries to apply, reads or a role change', () => {
   const idle = { send: [], persist: null, apply: [], reads: [], role: null };
@@ -647,10 +667,13 @@ test.each<[string | null, Message['type'], object]>([
   ['index is out of range', 'snap', snapshotAt(TOO_LARGE)],
   ['snapshot term exceeds the message term', 'snap', snapshotAt(1, 2)],
   ['snapshot configuration is invalid', 'snap', snapshotAt(1, 1, { ...JOINT, learners: [ONE] })],
-])('step() returns the reason for rejecting a message, or null for a valid message (result: %s)', (reason, type, fields) => {
-  const raft = member({ entryProblem: ({ data }) => (data.length > 1 ? 'too long' : null) });
-  expect(hear(raft, type, fields)).toBe(reason);
-});
+])(
+  'step() returns the reason for rejecting a message, or null for a valid message (result: %s)',
+  (reason, type, fields) => {
+    const raft = member({ entryProblem: ({ data }) => (data.length > 1 ? 'too long' : null) });
+    expect(hear(raft, type, fields)).toBe(reason);
+  },
+);
 
 test('a follower queues a limited number of responses while its disk hangs', () => {
   const raft = follower();

@@ -173,12 +173,15 @@ describe('Raft state transitions:', () => {
     expect([raft.state, raft.term, raft.lead]).toEqual(['follower', 7, TWO]);
   });
 
-  test.each(['pre-candidate', 'candidate'] as const)('a %s becomes a follower on a heartbeat of its own term', (state) => {
-    const raft = memberIn(state);
-    const { term } = raft;
-    raft.step({ type: 'heartbeat', from: TWO, to: ONE, term, commit: 0, context: EMPTY_BYTES });
-    expect([raft.state, raft.term, raft.lead]).toEqual(['follower', term, TWO]);
-  });
+  test.each(['pre-candidate', 'candidate'] as const)(
+    'a %s becomes a follower on a heartbeat of its own term',
+    (state) => {
+      const raft = memberIn(state);
+      const { term } = raft;
+      raft.step({ type: 'heartbeat', from: TWO, to: ONE, term, commit: 0, context: EMPTY_BYTES });
+      expect([raft.state, raft.term, raft.lead]).toEqual(['follower', term, TWO]);
+    },
+  );
 
   test.each(states)('a %s ignores responses from a stale term', (state) => {
     const raft = memberIn(state);

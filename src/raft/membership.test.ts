@@ -63,9 +63,12 @@ describe('a simple conf change', () => {
     ['l1 +5', 'more than one voter changed without entering joint config'],
     ['u1 u9 +4', '(1 2 3 4)'],
     ['+0 -0 l0', '(1 2 3)'],
-  ])('of three voters returns the new configuration, or the reason why it is invalid (changes: "%s")', (text, expected) => {
-    expect(show(simpleChange(three, changes(text)))).toBe(expected);
-  });
+  ])(
+    'of three voters returns the new configuration, or the reason why it is invalid (changes: "%s")',
+    (text, expected) => {
+      expect(show(simpleChange(three, changes(text)))).toBe(expected);
+    },
+  );
 
   test('can add the first voter, but cannot remove the last', () => {
     expect(show(simpleChange(EMPTY_CONF_STATE, changes('+1')))).toBe('(1)');
@@ -89,11 +92,14 @@ describe('a joint configuration', () => {
     ['-9 -1 -1', '(2 3) && (1 2 3)', '(2 3)'],
     ['+4 +4 l5 l5 l1 l1', '(2 3 4) && (1 2 3) learners (5) next (1)', '(2 3 4) learners (1 5)'],
     ['-1 -2 -3', 'removed all voters', ''],
-  ])('can be entered and left unless it removes all voters (changes: "%s")', (text, joint, after) => {
-    const entered = enterJoint(three, changes(text), false);
-    expect(show(entered)).toBe(joint);
-    if (entered.ok) expect(show(leaveJoint(entered.config))).toBe(after);
-  });
+  ])(
+    'can be entered and left unless it removes all voters (changes: "%s")',
+    (text, joint, after) => {
+      const entered = enterJoint(three, changes(text), false);
+      expect(show(entered)).toBe(joint);
+      if (entered.ok) expect(show(leaveJoint(entered.config))).toBe(after);
+    },
+  );
 
   test('rejects entering twice, leaving when not joint, and simple changes', () => {
     const entered = enterJoint(three, changes('+4'), true);
@@ -120,10 +126,13 @@ describe('changeMembership', () => {
     ['joint-implicit', [4], '(1 2 3 4) && (1 2 3) auto'],
     ['joint-explicit', [4], '(1 2 3 4) && (1 2 3)'],
     ['auto', [], "can't leave a non-joint config"],
-  ] as const)('chooses a simple or joint change from the transition (%s) and the added voters (%j)', (transition, added, expected) => {
-    const change = { transition, changes: added.map(add), context };
-    expect(show(changeMembership(three, change))).toBe(expected);
-  });
+  ] as const)(
+    'chooses a simple or joint change from the transition (%s) and the added voters (%j)',
+    (transition, added, expected) => {
+      const change = { transition, changes: added.map(add), context };
+      expect(show(changeMembership(three, change))).toBe(expected);
+    },
+  );
 
   test('treats a ConfChange with a null node ID as a no-op', () => {
     const change = { id: 1n, type: 'remove-node', nodeId: null, context } as const;

@@ -136,13 +136,16 @@ describe("a follower's progress", () => {
   test.each([
     [true, 11],
     [false, 2],
-  ])('pauses after a snapshot is reported with delivered=%s, and then probes from index %i', (ok, next) => {
-    const progress = probing(1, 2);
-    becomeSnapshot(progress, 10);
-    snapshotReported(progress, ok);
-    expect(progress.flow).toEqual({ kind: 'probe', paused: true });
-    expect(progress.next).toBe(next);
-  });
+  ])(
+    'pauses after a snapshot is reported with delivered=%s, and then probes from index %i',
+    (ok, next) => {
+      const progress = probing(1, 2);
+      becomeSnapshot(progress, 10);
+      snapshotReported(progress, ok);
+      expect(progress.flow).toEqual({ kind: 'probe', paused: true });
+      expect(progress.next).toBe(next);
+    },
+  );
 
   test('ignores a snapshot report in the replicate state', () => {
     const progress = replicating(3);

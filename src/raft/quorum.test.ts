@@ -54,10 +54,13 @@ describe('jointIndex', () => {
     [[1], [6], 10],
     [[1, 2, 3], [3, 4, 5], 20],
     [[], [], MAX_INDEX],
-  ])('is the lower of both majority indexes (incoming voters: %j, outgoing voters: %j, result: %i)', (incoming, outgoing, expected) => {
-    const index = jointIndex(ids(...incoming), ids(...outgoing), (id) => Number(id) * 10);
-    expect(index).toBe(expected);
-  });
+  ])(
+    'is the lower of both majority indexes (incoming voters: %j, outgoing voters: %j, result: %i)',
+    (incoming, outgoing, expected) => {
+      const index = jointIndex(ids(...incoming), ids(...outgoing), (id) => Number(id) * 10);
+      expect(index).toBe(expected);
+    },
+  );
 });
 
 /** All ways to give each of the members 1 to 4 one of the values; `null` gives none. */

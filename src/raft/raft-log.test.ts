@@ -197,6 +197,9 @@ test.each([
   [2, 2, false],
   [1, 3, true],
   [9, 1, false],
-])('isUpToDate compares logs by last term and then by last index (other log: index %i, term %i; result: %s)', (index, term, expected) => {
-  expect(logOf([1, 1, 2]).isUpToDate(index, term)).toBe(expected);
-});
+])(
+  'isUpToDate compares logs by last term and then by last index (other log: index %i, term %i; result: %s)',
+  (index, term, expected) => {
+    expect(logOf([1, 1, 2]).isUpToDate(index, term)).toBe(expected);
+  },
+);

@@ -121,12 +121,15 @@ describe('votes', () => {
 describe('the leader lease', () => {
   const settings = { checkQuorum: true };
 
-  test.each(['vote', 'pre-vote'] as const)('makes a follower ignore a %s request while the leader is active', (type) => {
-    const raft = memberOne({ lead: THREE, settings });
-    raft.step(request(type, 6, longer));
-    expect(answers(raft)).toEqual([]);
-    expect(raft.term).toBe(5);
-  });
+  test.each(['vote', 'pre-vote'] as const)(
+    'makes a follower ignore a %s request while the leader is active',
+    (type) => {
+      const raft = memberOne({ lead: THREE, settings });
+      raft.step(request(type, 6, longer));
+      expect(answers(raft)).toEqual([]);
+      expect(raft.term).toBe(5);
+    },
+  );
 
   test('does not block a vote for a leadership transfer, or any vote once the lease has expired', () => {
     const transferred = memberOne({ lead: THREE, settings });
@@ -178,13 +181,16 @@ describe('terms', () => {
     [{}, 0],
     [{ checkQuorum: true }, 1],
     [{ preVote: true }, 1],
-  ])('a member responds to a stale leader only with checkQuorum or preVote (settings: %j)', (settings, count) => {
-    const raft = memberOne({ settings });
-    raft.step({ ...heartbeat, context: EMPTY_BYTES, term: 4 });
-    raft.step({ ...app, logTerm: 4, term: 3 });
-    const answer = { type: 'app-resp', term: 5, index: 0, reject: false };
-    expect(answers(raft)).toMatchObject(new Array(count).fill(answer));
-  });
+  ])(
+    'a member responds to a stale leader only with checkQuorum or preVote (settings: %j)',
+    (settings, count) => {
+      const raft = memberOne({ settings });
+      raft.step({ ...heartbeat, context: EMPTY_BYTES, term: 4 });
+      raft.step({ ...app, logTerm: 4, term: 3 });
+      const answer = { type: 'app-resp', term: 5, index: 0, reject: false };
+      expect(answers(raft)).toMatchObject(new Array(count).fill(answer));
+    },
+  );
 
   test('a member ignores misaddressed messages and responses from non-members', () => {
     const raft = memberOne({});

@@ -40,11 +40,27 @@ describe('the first election', () => {
   }
 
   it.each([
-    ['is started at once, and only once, by the member with the lowest ID in a new cluster', [{}, {}], [8, 1]],
+    [
+      'is started at once, and only once, by the member with the lowest ID in a new cluster',
+      [{}, {}],
+      [8, 1],
+    ],
     ['is started at once by the lower ID in a cluster of two', [{ voters: [2, 3] }], [8, 1]],
-    ['gets a shorter timeout, but no immediate campaign, if another voter has a lower ID', [{ voters: [1, 2, 3] }], [8, 0]],
-    ['gets a shorter timeout, but no immediate campaign, after term 1', [{ raft: { term: 2 } }], [8, 0]],
-    ['gets a shorter timeout, but no immediate campaign, if the log has grown since bootstrap', [{ raft: { lastIndex: 4 } }], [8, 0]],
+    [
+      'gets a shorter timeout, but no immediate campaign, if another voter has a lower ID',
+      [{ voters: [1, 2, 3] }],
+      [8, 0],
+    ],
+    [
+      'gets a shorter timeout, but no immediate campaign, after term 1',
+      [{ raft: { term: 2 } }],
+      [8, 0],
+    ],
+    [
+      'gets a shorter timeout, but no immediate campaign, if the log has grown since bootstrap',
+      [{ raft: { lastIndex: 4 } }],
+      [8, 0],
+    ],
     ['is not sped up for a single voter', [{ voters: [2] }], [0, 0]],
     ['is not sped up if only half of the voters are connected', [{ voters: [2, 3, 4, 5] }], [0, 0]],
     ['is sped up once a quorum is connected', [{ active: [] }, {}], [8, 1]],

@@ -158,13 +158,16 @@ describe('a proposal', () => {
     ['a leader that reached half of four', 1n, [2n], errors.timeoutDueToConnectionLost],
     ['a leader that reached three of four', 1n, [2n, 3n], errors.timeout],
     ['a follower that reached only the leader', 2n, [2n], errors.timeout],
-  ])('that is lost fails with a plain or "connection lost" timeout, according to the connectivity of %s', (_, lead, reached, error) => {
-    const times = { sinceMs: 100, electedMs: 0, electionTimeoutMs: 10 };
-    const members = [1n, 2n, 3n, 4n] as MemberId[];
-    const activeSinceMs = (id: MemberId) => (reached.includes(id) ? 100 : null);
-    const ids = { self: 1n as MemberId, lead: lead as MemberId, members };
-    expect(lostProposalError({ ...times, ...ids, activeSinceMs })).toBe(error);
-  });
+  ])(
+    'that is lost fails with a plain or "connection lost" timeout, according to the connectivity of %s',
+    (_, lead, reached, error) => {
+      const times = { sinceMs: 100, electedMs: 0, electionTimeoutMs: 10 };
+      const members = [1n, 2n, 3n, 4n] as MemberId[];
+      const activeSinceMs = (id: MemberId) => (reached.includes(id) ? 100 : null);
+      const ids = { self: 1n as MemberId, lead: lead as MemberId, members };
+      expect(lostProposalError({ ...times, ...ids, activeSinceMs })).toBe(error);
+    },
+  );
 });
 
 describe('a linearizable read', () => {

@@ -221,7 +221,13 @@ describe('a proposal at a follower', () => {
     ['is forwarded if the unreachable peer is not the leader', {}, C, false, 1],
     ['is forwarded to an unreachable leader if it can be retried safely', {}, B, true, 1],
     ['is forwarded to an unreachable leader when behaving as etcd', AS_ETCD, B, false, 1],
-    ['is not forwarded to an unreachable leader, even if another peer sends a message', {}, B, false, 0],
+    [
+      'is not forwarded to an unreachable leader, even if another peer sends a message',
+      {},
+      B,
+      false,
+      0,
+    ],
   ])('%s', async (_, options, unreachable, checksTerms, count) => {
     const { lone, peers, events, hear, taken, clock } = await follower(options);
     peers.checksTerms = checksTerms;
@@ -256,20 +262,23 @@ describe('a proposal at a follower', () => {
   it.each([
     [{}, errors.timeoutDueToLeaderFail],
     [AS_ETCD, errors.timeout],
-  ])('times out if it is lost in a leader change (options: %j, error: %s)', async (options, error) => {
-    let failures = 0;
-    const { lone, replica, peers, hear, clock } = await follower({
-      ...options,
-      observer: { proposalFailed: () => failures++ },
-    });
-    peers.activeSince = 0;
-    const outcome = outcomeOf(lone.put('k'));
-    for (let i = 0; i < 14; i++) {
-      await clock.advance(500);
-      await hear('heartbeat', { from: C, term: 3 });
-    }
-    expect([outcome.value, failures, replica.pendingProposals]).toEqual([error, 1, 0]);
-  });
+  ])(
+    'times out if it is lost in a leader change (options: %j, error: %s)',
+    async (options, error) => {
+      let failures = 0;
+      const { lone, replica, peers, hear, clock } = await follower({
+        ...options,
+        observer: { proposalFailed: () => failures++ },
+      });
+      peers.activeSince = 0;
+      const outcome = outcomeOf(lone.put('k'));
+      for (let i = 0; i < 14; i++) {
+        await clock.advance(500);
+        await hear('heartbeat', { from: C, term: 3 });
+      }
+      expect([outcome.value, failures, replica.pendingProposals]).toEqual([error, 1, 0]);
+    },
+  );
 });
 
 it.each([
@@ -391,24 +400,27 @@ describe('during a slow WAL sync,', () => {
   it.each([
     [{}, 6, false],
     [AS_ETCD, 0, true],
-  ])('a leader keeps sending heartbeats unless it behaves as etcd (options: %j, heartbeats: %d)', async (options, count, isOverdue) => {
-    const syncs = heldSyncs();
-    const { lone, replica, taken, clock } = await leader(options, syncs.prepare);
-    await clock.advance(TICK_MS);
-    taken('heartbeat');
-    syncs.isHeld = true;
-    outcomeOf(lone.put('k'));
-    await clock.settle();
-    await clock.advance(2 * TICK_MS);
-    expect(replica.isQuorumOverdue).toBe(false);
-    await clock.advance(TICK_MS);
-    expect([taken('heartbeat').length, replica.isQuorumOverdue]).toEqual([count, isOverdue]);
-    await syncs.release();
-    expect([taken('heartbeat').length, replica.isQuorumOverdue]).toEqual([
-      isOverdue ? 2 : 0,
-      false,
-    ]);
-  });
+  ])(
+    'a leader keeps sending heartbeats unless it behaves as etcd (options: %j, heartbeats: %d)',
+    async (options, count, isOverdue) => {
+      const syncs = heldSyncs();
+      const { lone, replica, taken, clock } = await leader(options, syncs.prepare);
+      await clock.advance(TICK_MS);
+      taken('heartbeat');
+      syncs.isHeld = true;
+      outcomeOf(lone.put('k'));
+      await clock.settle();
+      await clock.advance(2 * TICK_MS);
+      expect(replica.isQuorumOverdue).toBe(false);
+      await clock.advance(TICK_MS);
+      expect([taken('heartbeat').length, replica.isQuorumOverdue]).toEqual([count, isOverdue]);
+      await syncs.release();
+      expect([taken('heartbeat').length, replica.isQuorumOverdue]).toEqual([
+        isOverdue ? 2 : 0,
+        false,
+      ]);
+    },
+  );
 
   it('a follower that behaves as etcd pauses its election timer, but times out waiting callers', async () => {
     const syncs = heldSyncs();

@@ -59,48 +59,51 @@ function check(lone: LoneReplica, expected: Expected): void {
   }
 }
 
-describe.each(Array.from({ length: 30 }, (_, i) => i + 1))('a replica with random seed %d', (seed) => {
-  it('loses no acknowledged write in a power failure', async () => {
-    const random = seededRandom(seed);
-    const lone = new LoneReplica();
-    const options = {
-      settings: { snapshotCount: 20, snapshotCatchupEntries: 5 },
-      checkpointSizes: { rowsMin: 5, chunkBytes: 1 },
-    };
-    const expected: Expected = { acknowledged: new Map(), asked: 0 };
-    for (let life = 0; life < 12; life++) {
-      // The power may also fail during startup.
-      const starts = random.below(4) > 0;
-      let operations = random.below(20);
-      lone.disk.setFault(
-        starts
-          ? null
-          : () => {
-              if (--operations < 0) throw new Error('power');
-            },
-      );
-      const isUp = await lone.open(options).then(
-        () => lone.fatal.length === 0,
-        (error: unknown) => {
-          expect(String(error)).toBe('Error: power');
-          return false;
-        },
-      );
-      if (starts) {
-        expect(isUp).toBe(true);
-        check(lone, expected);
-        await live(lone, random, expected);
-        for (const error of lone.fatal) expect(String(error)).toBe('Error: power');
+describe.each(Array.from({ length: 30 }, (_, i) => i + 1))(
+  'a replica with random seed %d',
+  (seed) => {
+    it('loses no acknowledged write in a power failure', async () => {
+      const random = seededRandom(seed);
+      const lone = new LoneReplica();
+      const options = {
+        settings: { snapshotCount: 20, snapshotCatchupEntries: 5 },
+        checkpointSizes: { rowsMin: 5, chunkBytes: 1 },
+      };
+      const expected: Expected = { acknowledged: new Map(), asked: 0 };
+      for (let life = 0; life < 12; life++) {
+        // The power may also fail during startup.
+        const starts = random.below(4) > 0;
+        let operations = random.below(20);
+        lone.disk.setFault(
+          starts
+            ? null
+            : () => {
+                if (--operations < 0) throw new Error('power');
+              },
+        );
+        const isUp = await lone.open(options).then(
+          () => lone.fatal.length === 0,
+          (error: unknown) => {
+            expect(String(error)).toBe('Error: power');
+            return false;
+          },
+        );
+        if (starts) {
+          expect(isUp).toBe(true);
+          check(lone, expected);
+          await live(lone, random, expected);
+          for (const error of lone.fatal) expect(String(error)).toBe('Error: power');
+        }
+        lone.fatal.length = 0;
+        const survives = random.below(3);
+        lone.crash(() => survives === 0 || (survives === 1 && random.below(2) === 0));
       }
-      lone.fatal.length = 0;
-      const survives = random.below(3);
-      lone.crash(() => survives === 0 || (survives === 1 && random.below(2) === 0));
-    }
-    lone.disk.setFault(null);
-    await lone.open(options);
-    check(lone, expected);
-    expect(lone.state.members.list()).toHaveLength(1);
-    expect(expected.acknowledged.size).toBeGreaterThan(KEYS / 2);
-    await lone.close();
-  });
-});
+      lone.disk.setFault(null);
+      await lone.open(options);
+      check(lone, expected);
+      expect(lone.state.members.list()).toHaveLength(1);
+      expect(expected.acknowledged.size).toBeGreaterThan(KEYS / 2);
+      await lone.close();
+    });
+  },
+);

@@ -102,16 +102,19 @@ describe.each([
     ['spiffe://example org/app', /cannot parse "spiffe:/],
     ['spiffe://example.org/%zz', /cannot parse "spiffe:/],
     ['spiffe://example..org/app', /cannot parse "spiffe:/],
-  ])('is accepted only if its URI SAN is valid (URI: %s, expected result: %s)', async (uri, expected) => {
-    const names = der(
-      Tag.SEQUENCE,
-      der(0x87, Buffer.from([127, 0, 0, 1])),
-      der(0x86, Buffer.from(uri)),
-    );
-    expect(await present(ca.issue({ names: [], ...adding('2.5.29.17', names) }), ca.cert)).toMatch(
-      expected,
-    );
-  });
+  ])(
+    'is accepted only if its URI SAN is valid (URI: %s, expected result: %s)',
+    async (uri, expected) => {
+      const names = der(
+        Tag.SEQUENCE,
+        der(0x87, Buffer.from([127, 0, 0, 1])),
+        der(0x86, Buffer.from(uri)),
+      );
+      expect(
+        await present(ca.issue({ names: [], ...adding('2.5.29.17', names) }), ca.cert),
+      ).toMatch(expected);
+    },
+  );
 
   it('is refused with the reason if its CA is malformed', async () => {
     const odd = new Authority('odd', { isSerialNegative: true });

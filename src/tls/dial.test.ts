@@ -43,17 +43,20 @@ it('the client accepts an HTTPS server whose certificate was issued by the secon
   expect(await post(next.issue(), old.file('both', old.cert + next.cert))).toEqual([200, 1]);
 });
 
-it.each([true, false])('the client sends no request to a server whose certificate it rejects (Node leak workaround on: %s)', async (is) => {
-  thisNode.leaksChains = is;
-  const ca = new Authority();
-  for (const [cert, error] of [
-    [new Authority().issue(), /unknown authority$/],
-    [ca.issue({ names: [], commonName: 'localhost' }), /relies on legacy Common Name field/],
-    [ca.issue({ names: ['*'] }), /certificate is valid for \*, not localhost$/],
-  ] as const) {
-    expect(await post(cert, ca.certFile)).toEqual([expect.stringMatching(error), 0]);
-  }
-});
+it.each([true, false])(
+  'the client sends no request to a server whose certificate it rejects (Node leak workaround on: %s)',
+  async (is) => {
+    thisNode.leaksChains = is;
+    const ca = new Authority();
+    for (const [cert, error] of [
+      [new Authority().issue(), /unknown authority$/],
+      [ca.issue({ names: [], commonName: 'localhost' }), /relies on legacy Common Name field/],
+      [ca.issue({ names: ['*'] }), /certificate is valid for \*, not localhost$/],
+    ] as const) {
+      expect(await post(cert, ca.certFile)).toEqual([expect.stringMatching(error), 0]);
+    }
+  },
+);
 
 it.each([true, false])(
   'HTTPS over an existing socket succeeds if the server responds immediately (Node leak workaround on: %s)',

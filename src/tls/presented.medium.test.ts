@@ -49,68 +49,74 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-describe.each([true, false])("over TLS (workaround for Node's certificate chain leak on: %s),", (isRecorded) => {
-  beforeEach(() => {
-    thisNode.leaksChains = isRecorded;
-  });
+describe.each([true, false])(
+  "over TLS (workaround for Node's certificate chain leak on: %s),",
+  (isRecorded) => {
+    beforeEach(() => {
+      thisNode.leaksChains = isRecorded;
+    });
 
-  it.each([
-    { maxVersion: 'TLSv1.2' },
-    { ciphers: 'TLS_AES_128_GCM_SHA256' },
-    { ciphers: 'TLS_AES_256_GCM_SHA384' },
-    { ciphers: 'TLS_CHACHA20_POLY1305_SHA256' },
-    // The server lacks the first curve, and asks for a second hello.
-    { ecdhCurve: 'P-384:P-256' },
-  ] as const)("client and server each see the other's certificates in the order sent, with the options %j", async (options) => {
-    const native = vi.spyOn(TLSSocket.prototype, 'getPeerX509Certificate');
-    expect((await connection(options)).shown).toEqual([ofServer.cert, ofClient.cert]);
-    expect(native).toHaveBeenCalledTimes(isRecorded ? 0 : 2);
-  });
+    it.each([
+      { maxVersion: 'TLSv1.2' },
+      { ciphers: 'TLS_AES_128_GCM_SHA256' },
+      { ciphers: 'TLS_AES_256_GCM_SHA384' },
+      { ciphers: 'TLS_CHACHA20_POLY1305_SHA256' },
+      // The server lacks the first curve, and asks for a second hello.
+      { ecdhCurve: 'P-384:P-256' },
+    ] as const)(
+      "client and server each see the other's certificates in the order sent, with the options %j",
+      async (options) => {
+        const native = vi.spyOn(TLSSocket.prototype, 'getPeerX509Certificate');
+        expect((await connection(options)).shown).toEqual([ofServer.cert, ofClient.cert]);
+        expect(native).toHaveBeenCalledTimes(isRecorded ? 0 : 2);
+      },
+    );
 
-  it.each(['TLSv1.2', 'TLSv1.3'] as const)(
-    'a resumed %s session presents no chain',
-    async (maxVersion) => {
-      const session = await (await connection({ maxVersion })).session;
-      const { server, shown } = await connection({ maxVersion, session });
-      expect(server.isSessionReused()).toBe(true);
-      expect(shown).toEqual([undefined, undefined]);
-    },
-  );
+    it.each(['TLSv1.2', 'TLSv1.3'] as const)(
+      'a resumed %s session presents no chain',
+      async (maxVersion) => {
+        const session = await (await connection({ maxVersion })).session;
+        const { server, shown } = await connection({ maxVersion, session });
+        expect(server.isSessionReused()).toBe(true);
+        expect(shown).toEqual([undefined, undefined]);
+      },
+    );
 
-  it('a client can connect without a certificate', async () => {
-    expect((await connection({ cert: '', key: '' })).shown).toEqual([ofServer.cert, undefined]);
-  });
+    it('a client can connect without a certificate', async () => {
+      expect((await connection({ cert: '', key: '' })).shown).toEqual([ofServer.cert, undefined]);
+    });
 
-  it('the TLS socket reports the address and port of its TCP connection', async () => {
-    const { client, server, plain } = await connection();
-    expect([server.remoteAddress, server.remotePort]).toEqual(['127.0.0.1', plain.localPort]);
-    expect([client.localAddress, client.localPort]).toEqual(['127.0.0.1', plain.localPort]);
-  });
+    it('the TLS socket reports the address and port of its TCP connection', async () => {
+      const { client, server, plain } = await connection();
+      expect([server.remoteAddress, server.remotePort]).toEqual(['127.0.0.1', plain.localPort]);
+      expect([client.localAddress, client.localPort]).toEqual(['127.0.0.1', plain.localPort]);
+    });
 
-  it('a slow reader causes backpressure, and gets all data before EOF', async () => {
-    const { client, server, raw } = await connection();
-    const data = randomBytes(16 << 20);
-    client.resume().end(data);
-    await expect.poll(() => server.readableLength).toBeGreaterThan(0);
-    expect(raw.bytesRead).toBeLessThan(1 << 20);
-    expect((await buffer(server)).equals(data)).toBe(true);
-    await expect.poll(() => raw.closed && client.closed).toBe(true);
-  });
+    it('a slow reader causes backpressure, and gets all data before EOF', async () => {
+      const { client, server, raw } = await connection();
+      const data = randomBytes(16 << 20);
+      client.resume().end(data);
+      await expect.poll(() => server.readableLength).toBeGreaterThan(0);
+      expect(raw.bytesRead).toBeLessThan(1 << 20);
+      expect((await buffer(server)).equals(data)).toBe(true);
+      await expect.poll(() => raw.closed && client.closed).toBe(true);
+    });
 
-  it('buffered data can be read after both sides have ended the connection', async () => {
-    const { client, server } = await connection();
-    server.end();
-    await once(client.resume().end('last words'), 'close');
-    expect(String(await buffer(server))).toBe('last words');
-  });
+    it('buffered data can be read after both sides have ended the connection', async () => {
+      const { client, server } = await connection();
+      server.end();
+      await once(client.resume().end('last words'), 'close');
+      expect(String(await buffer(server))).toBe('last words');
+    });
 
-  it('a TCP reset raises an error, and closing the TCP socket closes the TLS socket', async () => {
-    const { client, server, raw } = await connection();
-    raw.resetAndDestroy();
-    expect(await once(client.resume(), 'error')).toMatchObject([{ code: 'ECONNRESET' }]);
-    await expect.poll(() => server.closed && client.closed).toBe(true);
-  });
-});
+    it('a TCP reset raises an error, and closing the TCP socket closes the TLS socket', async () => {
+      const { client, server, raw } = await connection();
+      raw.resetAndDestroy();
+      expect(await once(client.resume(), 'error')).toMatchObject([{ code: 'ECONNRESET' }]);
+      await expect.poll(() => server.closed && client.closed).toBe(true);
+    });
+  },
+);
 
 it("certificate chains are parsed from handshake bytes only if Node's own API removes them from the session", async () => {
   const { server } = await connection();

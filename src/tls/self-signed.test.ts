@@ -42,9 +42,12 @@ describe('a self-signed certificate for auto TLS', () => {
     ['LocalHost.', null],
     ['10.0.0.1', 'x509: certificate is valid for 127.0.0.1, 2001:db8::1, ::, not 10.0.0.1'],
     ['a.localhost', 'x509: certificate is valid for localhost, not a.localhost'],
-  ])('passes host name verification only for the hosts that it lists (host: %s)', (host, problem) => {
-    expect(hostnameProblem(cert, host)).toBe(problem);
-  });
+  ])(
+    'passes host name verification only for the hosts that it lists (host: %s)',
+    (host, problem) => {
+      expect(hostnameProblem(cert, host)).toBe(problem);
+    },
+  );
 });
 
 it("Go's names for TLS cipher suites are recognized", () => {

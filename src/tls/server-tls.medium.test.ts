@@ -268,19 +268,22 @@ it('a client certificate for the name "*" does not match an allowed host name', 
 describe('a revocation list (CRL)', () => {
   const serial = Buffer.from('00f1e2', 'hex');
 
-  it.each(['DER', 'PEM'])('in %s format rejects revoked certificates, and is reloaded when it changes', async (form) => {
-    const cert = authority.issue({ serial });
-    const encode = (list: Buffer): string | Buffer =>
-      form === 'DER' ? list : pem('X509 CRL', list);
-    const crlFile = authority.file('crl', encode(authority.revoke([Buffer.from([7])])));
-    await serve({ info: { crlFile } });
-    expect(await answer(cert)).toBe('hello ');
-    writeFileSync(crlFile, encode(authority.revoke([Buffer.from([7]), serial])));
-    expect(await answer(cert)).not.toContain('hello');
-    expect(await rejection()).toMatchObject({
-      error: 'transport: certificate serial f1e2 revoked',
-    });
-  });
+  it.each(['DER', 'PEM'])(
+    'in %s format rejects revoked certificates, and is reloaded when it changes',
+    async (form) => {
+      const cert = authority.issue({ serial });
+      const encode = (list: Buffer): string | Buffer =>
+        form === 'DER' ? list : pem('X509 CRL', list);
+      const crlFile = authority.file('crl', encode(authority.revoke([Buffer.from([7])])));
+      await serve({ info: { crlFile } });
+      expect(await answer(cert)).toBe('hello ');
+      writeFileSync(crlFile, encode(authority.revoke([Buffer.from([7]), serial])));
+      expect(await answer(cert)).not.toContain('hello');
+      expect(await rejection()).toMatchObject({
+        error: 'transport: certificate serial f1e2 revoked',
+      });
+    },
+  );
 
   it.each([
     ['is gone', null, /^open .*: no such file or directory$/],

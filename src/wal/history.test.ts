@@ -59,16 +59,19 @@ it.each([
   expect(await terms(index, index + 1)).toEqual([4]);
 });
 
-it.each([0, 1])('readHistory fails if WAL segment %i of the requested range is missing', async (missing) => {
-  wal.endSegment();
-  await append(2, [1, 2], 1);
-  wal.endSegment();
-  await append(3, [2], 1);
-  await append(3, [3], 3);
-  await snapshot(3, 3);
-  await disk.remove(segment(missing));
-  expect(await terms(0, 3)).toBeNull();
-});
+it.each([0, 1])(
+  'readHistory fails if WAL segment %i of the requested range is missing',
+  async (missing) => {
+    wal.endSegment();
+    await append(2, [1, 2], 1);
+    wal.endSegment();
+    await append(3, [2], 1);
+    await append(3, [3], 3);
+    await snapshot(3, 3);
+    await disk.remove(segment(missing));
+    expect(await terms(0, 3)).toBeNull();
+  },
+);
 
 it('scanSegment reports corruption for a truncation anywhere in the written part of a segment', async () => {
   await append(2, [1, 2], 1);

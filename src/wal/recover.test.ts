@@ -413,10 +413,13 @@ describe('WAL frames', () => {
     expect(next).toBeLessThan(limits.walBufferBytesKept);
   });
 
-  test.each([3, 11])("stay valid when crc records make the encoder's buffer grow, after an entry of %d bytes", (size) => {
-    const content = ours([entry(1, 2, size), ...Array(4200).fill(crcRecord)]);
-    expect(verdict(content.bytes)).toBe(`clean at ${content.at(2)}`);
-  });
+  test.each([3, 11])(
+    "stay valid when crc records make the encoder's buffer grow, after an entry of %d bytes",
+    (size) => {
+      const content = ours([entry(1, 2, size), ...Array(4200).fill(crcRecord)]);
+      expect(verdict(content.bytes)).toBe(`clean at ${content.at(2)}`);
+    },
+  );
 
   test('are read until a length field whose 64 bits are all zero', () => {
     expect(frameAt(Buffer.from('0000000001000000', 'hex'), 0).kind).toBe('short');
@@ -559,7 +562,11 @@ describe('scanning a WAL segment', () => {
     ['finds a changed value', flipped(bytes, second + 26), `4 records, ${second}: crc mismatch`],
     ['finds an invalid tag', flipped(bytes, second + 8, 7), `4 records, ${second}: crc mismatch`],
     ['finds an unknown type', flipped(bytes, second + 9, 8), `4 records, ${second}: crc mismatch`],
-    ['detects an altered append mark', flipped(bytes, at(2) + 20), `5 records, ${at(2)}: crc mismatch`],
+    [
+      'detects an altered append mark',
+      flipped(bytes, at(2) + 20),
+      `5 records, ${at(2)}: crc mismatch`,
+    ],
     [
       'finds wrong padding bits',
       flipped(bytes, second + 7),

@@ -106,13 +106,16 @@ describe('creating a WAL', () => {
   test.each([
     [0, [4, 1, 5]],
     [1, [4, 1, 5, 3]],
-  ])('writes a hard state record only for a nonzero term (term: %d, record types: %j)', async (term, types) => {
-    const disk = new MemoryDisk();
-    const first = { entries: [], hardState: state(term) };
-    await Wal.create(disk, 'wal', metadata, { clock: { monotonic: () => 0 } }, first);
-    const { value } = await scanSegment(disk, FIRST).next();
-    expect(value).toMatchObject(types.map((type) => ({ type })));
-  });
+  ])(
+    'writes a hard state record only for a nonzero term (term: %d, record types: %j)',
+    async (term, types) => {
+      const disk = new MemoryDisk();
+      const first = { entries: [], hardState: state(term) };
+      await Wal.create(disk, 'wal', metadata, { clock: { monotonic: () => 0 } }, first);
+      const { value } = await scanSegment(disk, FIRST).next();
+      expect(value).toMatchObject(types.map((type) => ({ type })));
+    },
+  );
 });
 
 describe('a hard state', () => {

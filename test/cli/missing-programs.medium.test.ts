@@ -48,19 +48,30 @@ describe.runIf(canRun && process.platform !== 'win32').each(['unreadable', 'file
     it.each([
       ['missing', 127, 'command not found'],
       ['file', 126, 'permission denied'],
-    ])('etcd-node run gives a shell\'s error and exit code if it cannot execute the program "%s"', async (name, code, cause) => {
-      const stderr = `${name}: ${cause}\n`;
-      await expect(node(ETCD, 'run', '--', name)).rejects.toMatchObject({ code, stderr });
-    });
+    ])(
+      'etcd-node run gives a shell\'s error and exit code if it cannot execute the program "%s"',
+      async (name, code, cause) => {
+        const stderr = `${name}: ${cause}\n`;
+        await expect(node(ETCD, 'run', '--', name)).rejects.toMatchObject({ code, stderr });
+      },
+    );
 
-    it.each(['lock a', 'watch a --rev=1 --'])('etcdctl %s prints Go\'s "executable file not found" error for a missing program', async (words) => {
-      await using etcd = await startEtcd({ seed: { a: '1' } });
-      const ended = node(ETCDCTL, `--endpoints=${etcd.clientUrls}`, ...words.split(' '), 'missing');
-      await expect(ended).rejects.toMatchObject({
-        code: 1,
-        stderr: expect.stringContaining('exec: "missing": executable file not found in $PATH'),
-      });
-    });
+    it.each(['lock a', 'watch a --rev=1 --'])(
+      'etcdctl %s prints Go\'s "executable file not found" error for a missing program',
+      async (words) => {
+        await using etcd = await startEtcd({ seed: { a: '1' } });
+        const ended = node(
+          ETCDCTL,
+          `--endpoints=${etcd.clientUrls}`,
+          ...words.split(' '),
+          'missing',
+        );
+        await expect(ended).rejects.toMatchObject({
+          code: 1,
+          stderr: expect.stringContaining('exec: "missing": executable file not found in $PATH'),
+        });
+      },
+    );
 
     // Under root, the lab first looks up the user postgres.
     const hasUser = !isRoot || spawnSync('id', ['postgres']).status === 0;

@@ -135,24 +135,27 @@ it.each([
   ['has expired', () => ca.issue({ validDays: [-3, -1] }), []],
   ['is valid for 10.0.0.1', () => ca.issue({ names: ['10.0.0.1'] }), []],
   ['authentication failed', () => own, ['--peer-cert-allowed-cn=other']],
-])('a member logs the TLS error "certificate %s" when it dials a peer, and keeps running', async (error, issue, flags) => {
-  const { cert, key } = issue();
-  const peer = createServer({ cert, key }, (socket) => socket.on('error', () => {}));
-  onTestFinished(() => void peer.close());
-  const port = await freePort();
-  await once(peer.listen(port, '127.0.0.1'), 'listening');
-  const self = `https://127.0.0.1:${await freePort()}`;
-  const args = [
-    `--initial-cluster=default=${self},other=https://127.0.0.1:${port}`,
-    ...[`--peer-cert-file=${own.certFile}`, `--peer-key-file=${own.keyFile}`],
-    `--peer-trusted-ca-file=${ca.certFile}`,
-    '--log-level=debug',
-    ...flags,
-  ];
-  let dials = 0;
-  peer.on('connection', () => dials++);
-  const member = (await testServer({ peerUrl: self, env: POISONED })).spawn(args);
-  await expect.poll(() => dials >= 10 || member.hasEnded).toBe(true);
-  if (!member.hasEnded) await member.saw(`certificate ${error}`);
-  expect(await member.stop('SIGKILL')).toEqual({ code: null, signal: 'SIGKILL' });
-});
+])(
+  'a member logs the TLS error "certificate %s" when it dials a peer, and keeps running',
+  async (error, issue, flags) => {
+    const { cert, key } = issue();
+    const peer = createServer({ cert, key }, (socket) => socket.on('error', () => {}));
+    onTestFinished(() => void peer.close());
+    const port = await freePort();
+    await once(peer.listen(port, '127.0.0.1'), 'listening');
+    const self = `https://127.0.0.1:${await freePort()}`;
+    const args = [
+      `--initial-cluster=default=${self},other=https://127.0.0.1:${port}`,
+      ...[`--peer-cert-file=${own.certFile}`, `--peer-key-file=${own.keyFile}`],
+      `--peer-trusted-ca-file=${ca.certFile}`,
+      '--log-level=debug',
+      ...flags,
+    ];
+    let dials = 0;
+    peer.on('connection', () => dials++);
+    const member = (await testServer({ peerUrl: self, env: POISONED })).spawn(args);
+    await expect.poll(() => dials >= 10 || member.hasEnded).toBe(true);
+    if (!member.hasEnded) await member.saw(`certificate ${error}`);
+    expect(await member.stop('SIGKILL')).toEqual({ code: null, signal: 'SIGKILL' });
+  },
+);

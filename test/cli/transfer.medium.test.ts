@@ -29,19 +29,22 @@ function keys(count: number): Record<string, string> {
   return Object.fromEntries(Array.from({ length: count }, (_, i) => [`k${i}`, 'v']));
 }
 
-it.runIf(process.platform !== 'win32')('etcdctl import reports how many keys it wrote when SIGINT interrupts it', async () => {
-  // One key per request, so the import is far from done when the first key arrives.
-  await using etcd = await startEtcd({ maxTxnOps: 1 });
-  const child = etcdctl(etcd, ['import']);
-  const result = resultOf(child);
-  child.stdin?.end(JSON.stringify(keys(50_000)));
-  await expect.poll(() => etcd.client.get('k0')).toBe('v');
-  child.kill('SIGINT');
-  const { signal, stderr } = await result;
-  const written = Object.keys(await etcd.dump()).length;
-  expect(stderr).toContain(`${written} of 50000 keys were written, stopping at key k${written}`);
-  expect(signal).toBe('SIGINT');
-});
+it.runIf(process.platform !== 'win32')(
+  'etcdctl import reports how many keys it wrote when SIGINT interrupts it',
+  async () => {
+    // One key per request, so the import is far from done when the first key arrives.
+    await using etcd = await startEtcd({ maxTxnOps: 1 });
+    const child = etcdctl(etcd, ['import']);
+    const result = resultOf(child);
+    child.stdin?.end(JSON.stringify(keys(50_000)));
+    await expect.poll(() => etcd.client.get('k0')).toBe('v');
+    child.kill('SIGINT');
+    const { signal, stderr } = await result;
+    const written = Object.keys(await etcd.dump()).length;
+    expect(stderr).toContain(`${written} of 50000 keys were written, stopping at key k${written}`);
+    expect(signal).toBe('SIGINT');
+  },
+);
 
 it.runIf(existsSync('/dev/full')).each([0, 1, 1000])(
   'an export of %i keys to a full disk fails',

@@ -102,13 +102,16 @@ describe('etcdctl', () => {
   it.each([
     [{ auth: true }, '--user'],
     [{ quotaBackendBytes: 1 }, 'alarm disarm'],
-  ])('prints a hint when a server started with the options %j refuses a command', async (options, hint) => {
-    await using etcd = await startEtcd(options);
-    for (const command of ['put a b', 'endpoint health']) {
-      const line = `${command} --endpoints=${etcd.clientUrls} --command-timeout=25s`;
-      expect(await hintsOf(etcdctl, line)).toContain(hint);
-    }
-  });
+  ])(
+    'prints a hint when a server started with the options %j refuses a command',
+    async (options, hint) => {
+      await using etcd = await startEtcd(options);
+      for (const command of ['put a b', 'endpoint health']) {
+        const line = `${command} --endpoints=${etcd.clientUrls} --command-timeout=25s`;
+        expect(await hintsOf(etcdctl, line)).toContain(hint);
+      }
+    },
+  );
 
   it('refuses to save a snapshot as a directory, before it downloads one', async () => {
     const { stderr } = await runCommand(etcdctl, wordsOf('snapshot save DIR --endpoints=ADDRESS'));

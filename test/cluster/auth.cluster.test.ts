@@ -67,7 +67,9 @@ async function expectSameUsers(cluster: Cluster): Promise<void> {
 }
 
 describe.each(etcd)('in a mixed cluster with $label', (other) => {
-  it('all members accept the same users, passwords and tokens', { timeout: TEST_MS_MAX }, async () => {
+  it('all members accept the same users, passwords and tokens', {
+    timeout: TEST_MS_MAX,
+  }, async () => {
     await withCluster({ ctl, flags: ['--snapshot-count=100'] }, async (cluster) => {
       const host = { ...other };
       await cluster.bootstrap([host, host]);

@@ -72,53 +72,56 @@ async function expectRecovery(cluster: Cluster, emptied: Member, value: string):
   expect(await read(emptied, true)).toBe(value);
 }
 
-describe.each([tested, released, ...others])('with $label peers, a member whose data was wiped', (peers) => {
-  it('does not help elect a member that lacks an acknowledged write', () =>
-    withCluster({ ctl }, async (cluster) => {
-      const { leader, follower, emptied } = await bootstrap(cluster, peers);
-      await cluster.restart(emptied);
-      await follower.stop();
-      expect((await put(leader, 'acknowledged')).ok).toBe(true);
-      await Promise.all([leader.kill(), emptied.kill()]);
-      await restartEmpty(cluster, emptied);
-      cluster.launch(follower);
-      await expectWaiting(cluster, emptied);
-      expect(await read(follower)).toBeNull();
-      await emptied.kill();
-      cluster.launch(emptied);
-      await expectWaiting(cluster, emptied);
-      cluster.launch(leader);
-      await expectRecovery(cluster, emptied, 'acknowledged');
-    }));
+describe.each([tested, released, ...others])(
+  'with $label peers, a member whose data was wiped',
+  (peers) => {
+    it('does not help elect a member that lacks an acknowledged write', () =>
+      withCluster({ ctl }, async (cluster) => {
+        const { leader, follower, emptied } = await bootstrap(cluster, peers);
+        await cluster.restart(emptied);
+        await follower.stop();
+        expect((await put(leader, 'acknowledged')).ok).toBe(true);
+        await Promise.all([leader.kill(), emptied.kill()]);
+        await restartEmpty(cluster, emptied);
+        cluster.launch(follower);
+        await expectWaiting(cluster, emptied);
+        expect(await read(follower)).toBeNull();
+        await emptied.kill();
+        cluster.launch(emptied);
+        await expectWaiting(cluster, emptied);
+        cluster.launch(leader);
+        await expectRecovery(cluster, emptied, 'acknowledged');
+      }));
 
-  it('does not let a deposed leader read or write', () =>
-    withCluster({ ctl }, async (cluster) => {
-      const { leader, follower, emptied } = await bootstrap(cluster, peers);
-      leader.freeze();
-      await cluster.network.cutBothWays([leader.host], [follower.host, emptied.host]);
-      await cluster.restart(emptied);
-      await expect.poll(async () => (await put(follower, 'acknowledged')).ok).toBe(true);
-      await Promise.all([follower.kill(), emptied.kill()]);
-      await cluster.network.heal();
-      await restartEmpty(cluster, emptied);
-      leader.thaw();
-      const [value, written] = await Promise.all([read(leader), put(leader, 'stale')]);
-      expect([value, written.ok]).toEqual([null, false]);
-      await expectWaiting(cluster, emptied);
-      await leader.kill();
-      for (const member of [follower, leader]) cluster.launch(member);
-      await expectRecovery(cluster, emptied, 'acknowledged');
-    }));
+    it('does not let a deposed leader read or write', () =>
+      withCluster({ ctl }, async (cluster) => {
+        const { leader, follower, emptied } = await bootstrap(cluster, peers);
+        leader.freeze();
+        await cluster.network.cutBothWays([leader.host], [follower.host, emptied.host]);
+        await cluster.restart(emptied);
+        await expect.poll(async () => (await put(follower, 'acknowledged')).ok).toBe(true);
+        await Promise.all([follower.kill(), emptied.kill()]);
+        await cluster.network.heal();
+        await restartEmpty(cluster, emptied);
+        leader.thaw();
+        const [value, written] = await Promise.all([read(leader), put(leader, 'stale')]);
+        expect([value, written.ok]).toEqual([null, false]);
+        await expectWaiting(cluster, emptied);
+        await leader.kill();
+        for (const member of [follower, leader]) cluster.launch(member);
+        await expectRecovery(cluster, emptied, 'acknowledged');
+      }));
 
-  it('recovers from the leader when started with --initial-cluster-state=existing', () =>
-    withCluster({ ctl }, async (cluster) => {
-      const { emptied } = await bootstrap(cluster, peers);
-      await emptied.wipe();
-      emptied.launch(cluster.members.map(({ entry }) => entry).join(), 'existing');
-      await logged(emptied, 'the member has run before');
-      await expectRecovery(cluster, emptied, 'old');
-    }));
-});
+    it('recovers from the leader when started with --initial-cluster-state=existing', () =>
+      withCluster({ ctl }, async (cluster) => {
+        const { emptied } = await bootstrap(cluster, peers);
+        await emptied.wipe();
+        emptied.launch(cluster.members.map(({ entry }) => entry).join(), 'existing');
+        await logged(emptied, 'the member has run before');
+        await expectRecovery(cluster, emptied, 'old');
+      }));
+  },
+);
 
 it.each([tested, ...others.slice(-1)])(
   'with $label peers restored from a backup, a wiped member receives the restored keys',

@@ -202,9 +202,13 @@ const stalls: Record<string, Story> = {
 
 describe.each(SIZES)('a cluster of %i members under load', (size) => {
   const stories = { ...crashes, ...cuts, ...stalls };
-  it.each(Object.entries(stories))('stays consistent when %s', { timeout: TEST_MS_MAX }, async (name, story) => {
-    expect(await underLoad(size, name, story)).toEqual([]);
-  });
+  it.each(Object.entries(stories))(
+    'stays consistent when %s',
+    { timeout: TEST_MS_MAX },
+    async (name, story) => {
+      expect(await underLoad(size, name, story)).toEqual([]);
+    },
+  );
 
   it(LOST, { timeout: TEST_MS_MAX }, async () => {
     const lost = (await underLoad(size, LOST, loseEverything)).filter((violation) =>

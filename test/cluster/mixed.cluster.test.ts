@@ -20,7 +20,9 @@ const TEST_MS_MAX = 400_000;
 const { tested, others, ctl } = await findPrograms();
 
 describe.each(others)('a cluster of $label under load', (other) => {
-  it(`stays consistent while members are replaced with ${tested.label} and back`, { timeout: TEST_MS_MAX }, async () => {
+  it(`stays consistent while members are replaced with ${tested.label} and back`, {
+    timeout: TEST_MS_MAX,
+  }, async () => {
     console.log(`${other.label} and ${tested.label}, seed ${SEED}`);
     // Two roles, even when one program plays both.
     const host: Program = { ...other };

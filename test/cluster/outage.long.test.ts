@@ -24,7 +24,9 @@ interface Side {
   readonly outages: Outage[];
 }
 
-it(`failover rarely takes more than two election timeouts in ${KILLS} leader kills`, { timeout: 60_000 + KILLS * KILL_MS_MAX }, async () => {
+it(`failover rarely takes more than two election timeouts in ${KILLS} leader kills`, {
+  timeout: 60_000 + KILLS * KILL_MS_MAX,
+}, async () => {
   const beside = others.at(-1);
   const programs = beside === undefined ? [tested] : [tested, beside];
   const sides = await withClusters(programs, async (found) => {

@@ -121,20 +121,23 @@ describe.each([tested, ...others])('a member that runs $label', (program) => {
     }),
   );
 
-  it('waits, when bootstrapped with a new cluster token, until its peers have the new cluster ID too', { timeout: TEST_MS_MAX }, () =>
-    withThree(async (cluster, follower) => {
-      const found = async (member: Member): Promise<void> => {
-        await member.stop();
-        await member.wipe();
-        cluster.launch(member, ['--initial-cluster-token=2']);
-      };
-      await found(follower);
-      const says = () => /cluster ID mismatch/.test(follower.log);
-      await until('it meets the old cluster', says, SAYS_MS_MAX);
-      for (const member of cluster.followersOf(follower)) await found(member);
-      await Promise.all(cluster.members.map((member) => member.ready()));
-      await cluster.agree(cluster.members);
-    }),
+  it(
+    'waits, when bootstrapped with a new cluster token, until its peers have the new cluster ID too',
+    { timeout: TEST_MS_MAX },
+    () =>
+      withThree(async (cluster, follower) => {
+        const found = async (member: Member): Promise<void> => {
+          await member.stop();
+          await member.wipe();
+          cluster.launch(member, ['--initial-cluster-token=2']);
+        };
+        await found(follower);
+        const says = () => /cluster ID mismatch/.test(follower.log);
+        await until('it meets the old cluster', says, SAYS_MS_MAX);
+        for (const member of cluster.followersOf(follower)) await found(member);
+        await Promise.all(cluster.members.map((member) => member.ready()));
+        await cluster.agree(cluster.members);
+      }),
   );
 });
 

@@ -49,43 +49,49 @@ async function underLoad(cluster: Cluster, story: (load: Load) => Promise<void>)
 }
 
 describe.each([tested, ...others])('with peers of $label', (other) => {
-  it('a member repairs its backend under load, and at startup with auth on and one peer down', SLOW, () =>
-    withCluster(OPTIONS, async (cluster) => {
-      await cluster.bootstrap([tested, other, other]);
-      const [member, peer, third] = cluster.members as [Member, Member, Member];
-      const id = await cluster.idOf(member);
-      await loseHistory(cluster, member);
-      await underLoad(cluster, async () => {
-        await expect.poll(() => flipBit(dbOf(member), VALUE)).not.toBeNull();
-        await expect.poll(() => member.log, { timeout: 60_000 }).toMatch(FROM_PEER);
-      });
+  it(
+    'a member repairs its backend under load, and at startup with auth on and one peer down',
+    SLOW,
+    () =>
+      withCluster(OPTIONS, async (cluster) => {
+        await cluster.bootstrap([tested, other, other]);
+        const [member, peer, third] = cluster.members as [Member, Member, Member];
+        const id = await cluster.idOf(member);
+        await loseHistory(cluster, member);
+        await underLoad(cluster, async () => {
+          await expect.poll(() => flipBit(dbOf(member), VALUE)).not.toBeNull();
+          await expect.poll(() => member.log, { timeout: 60_000 }).toMatch(FROM_PEER);
+        });
 
-      await cluster.moveLeader(peer);
-      await third.kill();
-      // Through a peer: etcd 3.4 ignores the hashed password that newer members propose.
-      await cluster.ctl(['user', 'add', 'root:secret'], [peer]);
-      await cluster.ctl(['auth', 'enable']);
-      cluster.user = 'root:secret';
-      await member.kill();
-      await rm(dbOf(member), { recursive: true });
-      await cluster.restart(member);
-      // Neither a backend nor a second peer is left to confirm what the one peer sends.
-      expect(member.log).toMatch(/it is unverified.*"source":"peer"/);
-      expect(await cluster.ctl(['get', 'large'], [member])).toContain(VALUE);
-      await cluster.ctl(['auth', 'disable'], [peer]);
-      await cluster.agree([member, peer]);
-      expect(await cluster.idOf(member)).toBe(id);
-    }),
+        await cluster.moveLeader(peer);
+        await third.kill();
+        // Through a peer: etcd 3.4 ignores the hashed password that newer members propose.
+        await cluster.ctl(['user', 'add', 'root:secret'], [peer]);
+        await cluster.ctl(['auth', 'enable']);
+        cluster.user = 'root:secret';
+        await member.kill();
+        await rm(dbOf(member), { recursive: true });
+        await cluster.restart(member);
+        // Neither a backend nor a second peer is left to confirm what the one peer sends.
+        expect(member.log).toMatch(/it is unverified.*"source":"peer"/);
+        expect(await cluster.ctl(['get', 'large'], [member])).toContain(VALUE);
+        await cluster.ctl(['auth', 'disable'], [peer]);
+        await cluster.agree([member, peer]);
+        expect(await cluster.idOf(member)).toBe(id);
+      }),
   );
 });
 
-it.each(others)('a member refuses a data directory that $label is running on, even without the flock program', SLOW, (other) =>
-  withCluster(OPTIONS, async (cluster) => {
-    await cluster.bootstrap([other]);
-    const { dataDir } = must(cluster.members[0], 'the member');
-    await expect(startOn(dataDir)).rejects.toThrow('an etcd is running on it');
-    await cluster.ctl(['put', 'still', 'running']);
-  }),
+it.each(others)(
+  'a member refuses a data directory that $label is running on, even without the flock program',
+  SLOW,
+  (other) =>
+    withCluster(OPTIONS, async (cluster) => {
+      await cluster.bootstrap([other]);
+      const { dataDir } = must(cluster.members[0], 'the member');
+      await expect(startOn(dataDir)).rejects.toThrow('an etcd is running on it');
+      await cluster.ctl(['put', 'still', 'running']);
+    }),
 );
 
 function startOn(dataDir: string): Promise<unknown> {

@@ -37,7 +37,9 @@ const { tested, others, ctl } = await findPrograms();
 const etcd = dirname(others.at(-1)?.command[0] ?? '');
 
 describe.each(others)('a cluster of $label under load', (other) => {
-  it('stays consistent while its data directories are migrated to etcd-node in place, and back', { timeout: TEST_MS_MAX }, async () => {
+  it('stays consistent while its data directories are migrated to etcd-node in place, and back', {
+    timeout: TEST_MS_MAX,
+  }, async () => {
     console.log(`${other.label} and ${tested.label}, seed ${SEED}`);
     await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
       await cluster.bootstrap(Array.from({ length: SIZE }, () => other));
@@ -99,7 +101,9 @@ function minorOf({ version }: Program): string {
   return version.replace(/\.\d+$/, '');
 }
 
-it('etcdutl migrate --to-etcd writes a 3.6 database after a downgrade to 3.6', { timeout: TEST_MS_MAX }, async () => {
+it('etcdutl migrate --to-etcd writes a 3.6 database after a downgrade to 3.6', {
+  timeout: TEST_MS_MAX,
+}, async () => {
   await withCluster({ ctl }, async (cluster) => {
     await cluster.bootstrap([tested]);
     const member = await cluster.leader();
@@ -114,7 +118,9 @@ it('etcdutl migrate --to-etcd writes a 3.6 database after a downgrade to 3.6', {
   });
 });
 
-it(`the migration commands in ${DOCUMENT} succeed and keep all keys`, { timeout: TEST_MS_MAX }, async () => {
+it(`the migration commands in ${DOCUMENT} succeed and keep all keys`, {
+  timeout: TEST_MS_MAX,
+}, async () => {
   const text = await readFile(DOCUMENT, 'utf8');
   const commands = scriptOf(text).trim().split('\n');
   const dir = await mkdtemp(join(tmpdir(), 'etcd-migrating-'));

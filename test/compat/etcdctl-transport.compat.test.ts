@@ -21,13 +21,16 @@ async function put(server: ReturnType<typeof scriptedServer>, ...flags: string[]
   return { ours, go };
 }
 
-it.each(RESPONSES)("etcdctl put gives the same result as Go's, except for listed differences, on $name", async ({ frames, ending, ...expected }) => {
-  const { ours, go } = await put(scriptedServer(frames, ending));
-  expect(ours).toContain(expected.ours);
-  expect(ours[0]).toBe(expected.ours === 'OK' ? '0' : '1');
-  if (expected.go === undefined) expect(ours).toBe(go);
-  else expect(go).toContain(expected.go);
-});
+it.each(RESPONSES)(
+  "etcdctl put gives the same result as Go's, except for listed differences, on $name",
+  async ({ frames, ending, ...expected }) => {
+    const { ours, go } = await put(scriptedServer(frames, ending));
+    expect(ours).toContain(expected.ours);
+    expect(ours[0]).toBe(expected.ours === 'OK' ? '0' : '1');
+    if (expected.go === undefined) expect(ours).toBe(go);
+    else expect(go).toContain(expected.go);
+  },
+);
 
 // In one test, since each case takes over the 10 s that is gRPC's least keepalive time.
 it("etcdctl's keepalive closes an unresponsive connection, but not a slow one", async () => {

@@ -146,41 +146,44 @@ describe.each([
 it.each([
   ['http', /^GET http:.*\/raft\/stream\/message\//],
   ['https', /^CONNECT /],
-])('members discover and reach each other over %s when an HTTP proxy is the only route', async (scheme, seen) => {
-  const [tunnels, forwards] = [await startHttpProxy(), await startHttpProxy()];
-  const forPeers = scheme === 'https' ? tunnels : forwards;
-  const service = await member({ seed: { '/_etcd/registry/t/_config/size': '2' } });
-  const discovery = await tunnels.expose(service.port);
-  const urls: string[] = [];
-  const peers: string[] = [];
-  for (const [at, command] of [node, go].entries()) {
-    const peerPort = await freePort();
-    const tls = [`--peer-cert-file=${certFile}`, `--peer-key-file=${keyFile}`];
-    peers.push(await forPeers.expose(peerPort));
-    const server = await testServer({
-      command,
-      name: `m${at}`,
-      peerUrl: `${scheme}://127.0.0.1:${peerPort}`,
-      advertisedPeerUrl: `${scheme}://${peers[at]}`,
-      initialCluster: '',
-      env: { HTTPS_PROXY: tunnels.address, HTTP_PROXY: forwards.address },
-    });
-    urls.push(server.url);
-    server.spawn([
-      `--discovery-endpoints=${discovery}`,
-      '--discovery-token=t',
-      ...(scheme === 'https' ? [...tls, `--peer-trusted-ca-file=${ca.certFile}`] : []),
-    ]);
-  }
-  const [writer, reader] = urls.map((url) => connect(url, { timeoutMs: 60_000 }));
-  onTestFinished(async () => void (await Promise.all([writer?.close(), reader?.close()])));
-  await writer?.put('a', '1', { repeatable: true });
-  expect(await reader?.get('a')).toBe('1');
-  // The version of the cluster is decided once the leader has asked the other member for its own.
-  const versionAt = async (url = '') => (await fetch(`${url}/version`)).text();
-  await expect.poll(() => versionAt(urls[0])).toContain('"etcdcluster":"3.7');
-  for (const peer of peers)
-    expect(forPeers.requests.filter((each) => each.includes(peer))).toContainEqual(
-      expect.stringMatching(seen),
-    );
-});
+])(
+  'members discover and reach each other over %s when an HTTP proxy is the only route',
+  async (scheme, seen) => {
+    const [tunnels, forwards] = [await startHttpProxy(), await startHttpProxy()];
+    const forPeers = scheme === 'https' ? tunnels : forwards;
+    const service = await member({ seed: { '/_etcd/registry/t/_config/size': '2' } });
+    const discovery = await tunnels.expose(service.port);
+    const urls: string[] = [];
+    const peers: string[] = [];
+    for (const [at, command] of [node, go].entries()) {
+      const peerPort = await freePort();
+      const tls = [`--peer-cert-file=${certFile}`, `--peer-key-file=${keyFile}`];
+      peers.push(await forPeers.expose(peerPort));
+      const server = await testServer({
+        command,
+        name: `m${at}`,
+        peerUrl: `${scheme}://127.0.0.1:${peerPort}`,
+        advertisedPeerUrl: `${scheme}://${peers[at]}`,
+        initialCluster: '',
+        env: { HTTPS_PROXY: tunnels.address, HTTP_PROXY: forwards.address },
+      });
+      urls.push(server.url);
+      server.spawn([
+        `--discovery-endpoints=${discovery}`,
+        '--discovery-token=t',
+        ...(scheme === 'https' ? [...tls, `--peer-trusted-ca-file=${ca.certFile}`] : []),
+      ]);
+    }
+    const [writer, reader] = urls.map((url) => connect(url, { timeoutMs: 60_000 }));
+    onTestFinished(async () => void (await Promise.all([writer?.close(), reader?.close()])));
+    await writer?.put('a', '1', { repeatable: true });
+    expect(await reader?.get('a')).toBe('1');
+    // The version of the cluster is decided once the leader has asked the other member for its own.
+    const versionAt = async (url = '') => (await fetch(`${url}/version`)).text();
+    await expect.poll(() => versionAt(urls[0])).toContain('"etcdcluster":"3.7');
+    for (const peer of peers)
+      expect(forPeers.requests.filter((each) => each.includes(peer))).toContainEqual(
+        expect.stringMatching(seen),
+      );
+  },
+);

@@ -92,33 +92,38 @@ function outcome({ code, text }: GrpcAnswer): string {
 }
 
 describe.runIf(exact)('JWTs', () => {
-  it.each(METHODS)('signed with %s by etcd or by this server are accepted by both', async (name) => {
-    const key = keyOf(name);
-    const pub = name.startsWith('HS') ? '' : `,pub-key=${key}.pub`;
-    await withServers(`sign-method=${name},priv-key=${key}.key${pub}`, async (sides) => {
-      const tokens = await Promise.all(sides.map(login));
-      const parts = tokens.map((token) => token.split('.'));
-      expect(parts[0]?.[0]).toBe(parts[1]?.[0]);
-      const claims = parts.map(([, text = '']) =>
-        Buffer.from(text, 'base64url')
-          .toString()
-          .replace(/\d{9,}/, 'time'),
-      );
-      expect(claims[0]).toBe(claims[1]);
-      for (const side of sides) {
-        for (const token of tokens) expect(outcome(await ask(side, token))).toBe('0 ');
-        const [header = '', text = '', signature = ''] = parts[0] ?? [];
-        const forged = signature.replace(/^./, (first) => (first === 'A' ? 'B' : 'A'));
-        const refused = '16 etcdserver: invalid auth token';
-        expect(outcome(await ask(side, `${header}.${text}.${forged}`))).toBe(refused);
-        expect(outcome(await ask(side, `${header}.${text}.`))).toBe(refused);
-        // Any change of users or roles invalidates all tokens.
-        expect(outcome(await ask(side, tokens[0] ?? '', 'Auth/RoleAdd', { name: 'r' }))).toBe('0 ');
-        const old = '3 etcdserver: revision of auth store is old';
-        expect(outcome(await ask(side, tokens[1] ?? ''))).toBe(old);
-      }
-    });
-  });
+  it.each(METHODS)(
+    'signed with %s by etcd or by this server are accepted by both',
+    async (name) => {
+      const key = keyOf(name);
+      const pub = name.startsWith('HS') ? '' : `,pub-key=${key}.pub`;
+      await withServers(`sign-method=${name},priv-key=${key}.key${pub}`, async (sides) => {
+        const tokens = await Promise.all(sides.map(login));
+        const parts = tokens.map((token) => token.split('.'));
+        expect(parts[0]?.[0]).toBe(parts[1]?.[0]);
+        const claims = parts.map(([, text = '']) =>
+          Buffer.from(text, 'base64url')
+            .toString()
+            .replace(/\d{9,}/, 'time'),
+        );
+        expect(claims[0]).toBe(claims[1]);
+        for (const side of sides) {
+          for (const token of tokens) expect(outcome(await ask(side, token))).toBe('0 ');
+          const [header = '', text = '', signature = ''] = parts[0] ?? [];
+          const forged = signature.replace(/^./, (first) => (first === 'A' ? 'B' : 'A'));
+          const refused = '16 etcdserver: invalid auth token';
+          expect(outcome(await ask(side, `${header}.${text}.${forged}`))).toBe(refused);
+          expect(outcome(await ask(side, `${header}.${text}.`))).toBe(refused);
+          // Any change of users or roles invalidates all tokens.
+          expect(outcome(await ask(side, tokens[0] ?? '', 'Auth/RoleAdd', { name: 'r' }))).toBe(
+            '0 ',
+          );
+          const old = '3 etcdserver: revision of auth store is old';
+          expect(outcome(await ask(side, tokens[1] ?? ''))).toBe(old);
+        }
+      });
+    },
+  );
 
   // A holder of the key can sign any revision, even one that a log entry cannot encode.
   it('with extreme or fractional revision claims are accepted or rejected as in etcd', async () => {
@@ -153,11 +158,14 @@ describe.runIf(exact)('JWTs', () => {
     ['ES256', 'pub-key', 'ES256.pub', 'auth: token signing attempted with verify-only key'],
     ['EdDSA', 'pub-key', 'EdDSA.pub', 'auth: token signing attempted with verify-only key'],
     ['ES256', 'priv-key', 'ES512.key', 'key is invalid'],
-  ])("cannot be issued with sign-method=%s and %s=%s, and the error matches etcd's", async (name, option, file, text) => {
-    await withServers(`sign-method=${name},${option}=${join(dir, file)}`, async (sides) => {
-      for (const side of sides) {
-        expect(outcome(await side.grpc.unary('Auth/Authenticate', LOGIN))).toBe(`2 ${text}`);
-      }
-    });
-  });
+  ])(
+    "cannot be issued with sign-method=%s and %s=%s, and the error matches etcd's",
+    async (name, option, file, text) => {
+      await withServers(`sign-method=${name},${option}=${join(dir, file)}`, async (sides) => {
+        for (const side of sides) {
+          expect(outcome(await side.grpc.unary('Auth/Authenticate', LOGIN))).toBe(`2 ${text}`);
+        }
+      });
+    },
+  );
 });

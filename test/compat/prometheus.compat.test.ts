@@ -378,24 +378,29 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     ['EtcdMembersHaveDifferentData', 'etcd_ext_data_differing_peers'],
     ['EtcdDataNotCompared', 'etcd_ext_data_uncompared'],
     ['EtcdOlderPermissionRules', 'etcd_ext_auth_older_peers'],
-  ])('raises the alert %s for a lasting condition, but not for a brief one', async (alert, metric) => {
-    expect(await query(metric)).toEqual(['0', '0', '0']);
-    const test = {
-      interval: '1m',
-      input_series: Object.entries({ brief: '0x59 1', lasting: '1x60' }).map(([name, values]) => ({
-        series: `${metric}{job="etcd",instance="${name}"}`,
-        values,
-      })),
-      promql_expr_test: [
-        {
-          expr: `count by (instance) (ALERTS{alertname="${alert}",alertstate="firing"})`,
-          eval_time: '1h',
-          exp_samples: [{ labels: '{instance="lasting"}', value: 1 }],
-        },
-      ],
-    };
-    expect(await testRules(test)).toContain('SUCCESS');
-  });
+  ])(
+    'raises the alert %s for a lasting condition, but not for a brief one',
+    async (alert, metric) => {
+      expect(await query(metric)).toEqual(['0', '0', '0']);
+      const test = {
+        interval: '1m',
+        input_series: Object.entries({ brief: '0x59 1', lasting: '1x60' }).map(
+          ([name, values]) => ({
+            series: `${metric}{job="etcd",instance="${name}"}`,
+            values,
+          }),
+        ),
+        promql_expr_test: [
+          {
+            expr: `count by (instance) (ALERTS{alertname="${alert}",alertstate="firing"})`,
+            eval_time: '1h',
+            exp_samples: [{ labels: '{instance="lasting"}', value: 1 }],
+          },
+        ],
+      };
+      expect(await testRules(test)).toContain('SUCCESS');
+    },
+  );
 
   it('raises the alert for a member that is down', async () => {
     await cluster.stop('m3');

@@ -30,43 +30,46 @@ describe.each(RELEASES)('after etcd-node takes over a data directory of etcd %s'
   const cases: Snapshots[] = ['no snapshot', 'a snapshot'];
   if (version === REFERENCE_VERSION) cases.push('a snapshot without its file');
 
-  it.each(cases)('with %s, it serves the same state as etcd, whether etcd was killed or stopped', async (snapshots) => {
-    const { ours, go, ctl } = await programsWith(version);
-    const flags = [...flagsFor(go), ...(snapshots === 'no snapshot' ? [] : [OFTEN])];
-    await withCluster({ ctl, flags }, async (cluster) => {
-      const { first: member, updated, promoted, removed } = await startMembers(cluster, go);
-      const peers = [updated, promoted];
-      await fill(member);
-      const readWith = async (program: Program) => {
-        // A leader remembers how long the member's log was, so the other copy needs a new one.
-        const leader = await leaderOf(peers);
-        await lead(cluster, peers, leader === updated ? promoted : updated);
-        member.program = program;
-        await cluster.restart(member);
-        await lead(cluster, [member, ...peers], member);
-        return readAll(member, go, promoted, removed);
-      };
-      for (const end of ['kill', 'stop'] as const) {
-        await member.api.login('root', PASSWORD);
-        await writeAndRaiseAlarm(member);
-        await member[end]();
-        const files = await snapFilesOf(member);
-        expect(files.length > 0).toBe(snapshots !== 'no snapshot');
-        if (snapshots === 'a snapshot without its file') for (const file of files) await rm(file);
-        const copy = `${member.dataDir}.copy`;
-        await cp(member.dataDir, copy, { recursive: true });
+  it.each(cases)(
+    'with %s, it serves the same state as etcd, whether etcd was killed or stopped',
+    async (snapshots) => {
+      const { ours, go, ctl } = await programsWith(version);
+      const flags = [...flagsFor(go), ...(snapshots === 'no snapshot' ? [] : [OFTEN])];
+      await withCluster({ ctl, flags }, async (cluster) => {
+        const { first: member, updated, promoted, removed } = await startMembers(cluster, go);
+        const peers = [updated, promoted];
+        await fill(member);
+        const readWith = async (program: Program) => {
+          // A leader remembers how long the member's log was, so the other copy needs a new one.
+          const leader = await leaderOf(peers);
+          await lead(cluster, peers, leader === updated ? promoted : updated);
+          member.program = program;
+          await cluster.restart(member);
+          await lead(cluster, [member, ...peers], member);
+          return readAll(member, go, promoted, removed);
+        };
+        for (const end of ['kill', 'stop'] as const) {
+          await member.api.login('root', PASSWORD);
+          await writeAndRaiseAlarm(member);
+          await member[end]();
+          const files = await snapFilesOf(member);
+          expect(files.length > 0).toBe(snapshots !== 'no snapshot');
+          if (snapshots === 'a snapshot without its file') for (const file of files) await rm(file);
+          const copy = `${member.dataDir}.copy`;
+          await cp(member.dataDir, copy, { recursive: true });
 
-        const actual = await readWith(ours);
-        expect(member.log).toContain('took over the data directory');
-        await member.stop();
-        await member.wipe();
-        await rename(copy, member.dataDir);
-        const expected = await readWith(go);
-        expectFull(expected);
-        expect(actual, `after a ${end}`).toEqual(expected);
-      }
-    });
-  });
+          const actual = await readWith(ours);
+          expect(member.log).toContain('took over the data directory');
+          await member.stop();
+          await member.wipe();
+          await rename(copy, member.dataDir);
+          const expected = await readWith(go);
+          expectFull(expected);
+          expect(actual, `after a ${end}`).toEqual(expected);
+        }
+      });
+    },
+  );
 
   it('it sends a snapshot that gives a new member the same member list', async () => {
     const { ours, go, ctl } = await programsWith(version);

@@ -40,14 +40,17 @@ it("a member's own client does not fail over to another member", async () => {
   expect(await cluster.dump()).toEqual({ a: '1' });
 });
 
-it.each(['m1', 'm2'])('the isolated member m1 catches up after heal(), with %s as the first leader', async (leader) => {
-  await using cluster = await makeLeader(await startCluster(3, OPTIONS), leader);
-  cluster.isolate('m1');
-  await cluster.leader();
-  await cluster.client.put('a', '1');
-  cluster.heal();
-  await cluster.leader();
-  // An isolated member dumps its own copy.
-  cluster.isolate('m1');
-  expect(await cluster.member('m1').dump()).toEqual({ a: '1' });
-});
+it.each(['m1', 'm2'])(
+  'the isolated member m1 catches up after heal(), with %s as the first leader',
+  async (leader) => {
+    await using cluster = await makeLeader(await startCluster(3, OPTIONS), leader);
+    cluster.isolate('m1');
+    await cluster.leader();
+    await cluster.client.put('a', '1');
+    cluster.heal();
+    await cluster.leader();
+    // An isolated member dumps its own copy.
+    cluster.isolate('m1');
+    expect(await cluster.member('m1').dump()).toEqual({ a: '1' });
+  },
+);

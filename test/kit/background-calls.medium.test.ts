@@ -23,16 +23,19 @@ describe.each([false, true])('fail({ isCarriedOut: %s })', (isCarriedOut) => {
         await first.close();
       },
     ],
-  ])('ignores the background calls from %s and from lease renewals, and fails the next put', async (_, prepare) => {
-    await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
-    const lease = await etcd.client.lease(60);
-    await prepare(etcd.client);
-    const fault = etcd.fail({ isCarriedOut });
-    await etcd.advance('70s');
-    expect([await gauge(etcd, 'watcher_total'), fault.hits]).toEqual([1, 0]);
-    await expect(etcd.client.put('k', 'v')).rejects.toMatchObject({ code: 'UNAVAILABLE' });
-    expect(lease.signal.aborted).toBe(false);
-  });
+  ])(
+    'ignores the background calls from %s and from lease renewals, and fails the next put',
+    async (_, prepare) => {
+      await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
+      const lease = await etcd.client.lease(60);
+      await prepare(etcd.client);
+      const fault = etcd.fail({ isCarriedOut });
+      await etcd.advance('70s');
+      expect([await gauge(etcd, 'watcher_total'), fault.hits]).toEqual([1, 0]);
+      await expect(etcd.client.put('k', 'v')).rejects.toMatchObject({ code: 'UNAVAILABLE' });
+      expect(lease.signal.aborted).toBe(false);
+    },
+  );
 });
 
 it('a login triggers an injected fault only if the fault names the method authenticate', async () => {

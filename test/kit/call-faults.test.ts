@@ -119,19 +119,22 @@ describe('hold()', () => {
     await expect(waiting).rejects.toThrow('it was released');
   });
 
-  it.each(['restart', 'reset'] as const)('discards a blocked write when %s() is called', async (name) => {
-    await using cluster = await startCluster(1, MANUAL);
-    const hold = cluster.hold();
-    const put = gatewayPut(cluster, 'a').then(
-      ({ ok }) => ok,
-      () => false,
-    );
-    await hold.reached();
-    await cluster[name]('m1');
-    expect(await put).toBe(false);
-    hold.release();
-    expect(await cluster.member('m1').dump()).toEqual({});
-  });
+  it.each(['restart', 'reset'] as const)(
+    'discards a blocked write when %s() is called',
+    async (name) => {
+      await using cluster = await startCluster(1, MANUAL);
+      const hold = cluster.hold();
+      const put = gatewayPut(cluster, 'a').then(
+        ({ ok }) => ok,
+        () => false,
+      );
+      await hold.reached();
+      await cluster[name]('m1');
+      expect(await put).toBe(false);
+      hold.release();
+      expect(await cluster.member('m1').dump()).toEqual({});
+    },
+  );
 });
 
 describe('fail()', () => {

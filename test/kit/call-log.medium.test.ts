@@ -147,12 +147,15 @@ describe('waitForCall', () => {
     expect((await second).status).toBe(200);
   });
 
-  it.each(['reset', 'close'] as const)('rejects if %s() is called on the member during the wait', async (name) => {
-    await using etcd = await startEtcd();
-    const waits = [etcd.waitForCall(), etcd.hold().reached()].map((wait) => wait.catch(String));
-    await etcd[name]();
-    for (const wait of waits) expect(await wait).toContain(`etcd was ${name}`);
-  });
+  it.each(['reset', 'close'] as const)(
+    'rejects if %s() is called on the member during the wait',
+    async (name) => {
+      await using etcd = await startEtcd();
+      const waits = [etcd.waitForCall(), etcd.hold().reached()].map((wait) => wait.catch(String));
+      await etcd[name]();
+      for (const wait of waits) expect(await wait).toContain(`etcd was ${name}`);
+    },
+  );
 });
 
 describe('the expiry of a lease', () => {

@@ -154,10 +154,13 @@ describe('the warning about calls that etcd would have failed', () => {
     [{}, 'range', READ],
     [{ callLogSize: 0 }, 'put', WRITE],
     [{ callLogSize: 0 }, 'leaseKeepAlive', RENEWAL],
-  ])('is emitted once, with the options %j, for %s calls during a leader change', async (options, method, outcome) => {
-    const text = `a ${method} call would have ${outcome}`;
-    expect(await warningsOf(options, method)).toEqual([expect.stringContaining(text)]);
-  });
+  ])(
+    'is emitted once, with the options %j, for %s calls during a leader change',
+    async (options, method, outcome) => {
+      const text = `a ${method} call would have ${outcome}`;
+      expect(await warningsOf(options, method)).toEqual([expect.stringContaining(text)]);
+    },
+  );
 
   it.each(['etcd-node', '3.7'] as const)('is not emitted with behaveAs %s', async (behaveAs) => {
     expect(await warningsOf({ behaveAs }, 'range')).toEqual([]);

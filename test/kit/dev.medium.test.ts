@@ -154,13 +154,18 @@ it.each([
   [['--data_dri=x'], '--data-dir'],
   [['--join=x'], '--ext-join'],
   [['--nothing-like-it'], undefined],
-])('etcd-node suggests a replacement for an unknown flag only if a similar one exists (arguments: %j)', async (args, flag) => {
-  const program = start([...ETCD, ...args]);
-  expect(await program.end()).toMatchObject({ code: 2 });
-  expect(/Did you mean (.*)\?/.exec(program.log)?.[1]).toBe(flag);
-});
+])(
+  'etcd-node suggests a replacement for an unknown flag only if a similar one exists (arguments: %j)',
+  async (args, flag) => {
+    const program = start([...ETCD, ...args]);
+    expect(await program.end()).toMatchObject({ code: 2 });
+    expect(/Did you mean (.*)\?/.exec(program.log)?.[1]).toBe(flag);
+  },
+);
 
-it('a member starts on Unix sockets whose names look like out-of-range port numbers', async ({ skip }) => {
+it('a member starts on Unix sockets whose names look like out-of-range port numbers', async ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   const [client, peer] = ['unix://host:2100310492', 'unix://host:2100410492'];
   const program = start([

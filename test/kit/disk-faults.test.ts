@@ -32,19 +32,22 @@ describe.each([
     expect(await etcd.client.get('a')).toBe('3');
   });
 
-  it.each(['ENOSPC', 'EIO'] as const)('stops at its first write after the disk error %s is injected', async (error) => {
-    let hasEnded = (_: unknown): void => undefined;
-    const ended = new Promise((resolve) => {
-      hasEnded = resolve;
-    });
-    await using etcd = await startEtcd({ ...options(), onFatal: hasEnded });
-    await etcd.client.put('a', '1');
-    etcd.disturbDisk({ error });
-    expect(await etcd.client.get('a', { serializable: true })).toBe('1');
-    await expect(etcd.client.put('a', '2')).rejects.toMatchObject({ isOutcomeUnknown: true });
-    expect(await ended).toMatchObject({ code: error });
-    await expect(fetch(`${etcd.clientUrls[0]}/version`)).rejects.toThrow();
-  });
+  it.each(['ENOSPC', 'EIO'] as const)(
+    'stops at its first write after the disk error %s is injected',
+    async (error) => {
+      let hasEnded = (_: unknown): void => undefined;
+      const ended = new Promise((resolve) => {
+        hasEnded = resolve;
+      });
+      await using etcd = await startEtcd({ ...options(), onFatal: hasEnded });
+      await etcd.client.put('a', '1');
+      etcd.disturbDisk({ error });
+      expect(await etcd.client.get('a', { serializable: true })).toBe('1');
+      await expect(etcd.client.put('a', '2')).rejects.toMatchObject({ isOutcomeUnknown: true });
+      expect(await ended).toMatchObject({ code: error });
+      await expect(fetch(`${etcd.clientUrls[0]}/version`)).rejects.toThrow();
+    },
+  );
 });
 
 it('disturbDisk() rejects invalid options', async () => {

@@ -126,16 +126,19 @@ describe('the client of a link', () => {
 });
 
 describe('an open watch stream', () => {
-  it.each([false, true])('fails with the error code that fail() injects (isCarriedOut: %s)', async (isCarriedOut) => {
-    await using etcd = await startEtcd();
-    const watcher = etcd.client.watch('a');
-    await watcher.ready();
-    const fault = etcd.fail({ method: 'watch', code: 'DATA_LOSS', isCarriedOut });
-    await etcd.client.put('a', '1');
-    const next = watcher[Symbol.asyncIterator]().next();
-    await expect(next).rejects.toMatchObject({ code: 'DATA_LOSS' });
-    expect(fault).toMatchObject({ hits: 1, isActive: false });
-  });
+  it.each([false, true])(
+    'fails with the error code that fail() injects (isCarriedOut: %s)',
+    async (isCarriedOut) => {
+      await using etcd = await startEtcd();
+      const watcher = etcd.client.watch('a');
+      await watcher.ready();
+      const fault = etcd.fail({ method: 'watch', code: 'DATA_LOSS', isCarriedOut });
+      await etcd.client.put('a', '1');
+      const next = watcher[Symbol.asyncIterator]().next();
+      await expect(next).rejects.toMatchObject({ code: 'DATA_LOSS' });
+      expect(fault).toMatchObject({ hits: 1, isActive: false });
+    },
+  );
 });
 
 describe('in manual time', () => {

@@ -172,16 +172,19 @@ describe("a client's next write succeeds", () => {
     await expectWritesAfter([remote.client], async () => (await remote[name]()).clear());
   });
 
-  it.each(['blackHole', 'pause'] as const)("after the member restarted while %s() blocked the client's connection", async (name) => {
-    await using etcd = await startEtcd();
-    const link = await etcd.link();
-    await link.client.put('a', '1');
-    const fault = link[name]();
-    await etcd.crash();
-    await etcd.restart();
-    fault.clear();
-    expect((await link.client.put('a', '2')).revision).toBe(3);
-  });
+  it.each(['blackHole', 'pause'] as const)(
+    "after the member restarted while %s() blocked the client's connection",
+    async (name) => {
+      await using etcd = await startEtcd();
+      const link = await etcd.link();
+      await link.client.put('a', '1');
+      const fault = link[name]();
+      await etcd.crash();
+      await etcd.restart();
+      fault.clear();
+      expect((await link.client.put('a', '2')).revision).toBe(3);
+    },
+  );
 
   it("after a member's clients were cut off", async () => {
     await using cluster = await startCluster(1);

@@ -47,17 +47,20 @@ describe('an embedded store', () => {
     expect(await fork.client.cluster.members()).toMatchObject([{ peerUrls, clientUrls }]);
   });
 
-  it.each([1, 3])('that reopens existing data on disk ignores the seed and rejects reset() (members: %i)', async (size) => {
-    const options = { dataDir, seed: { a: 'seed' }, auth: true };
-    const start = () => (size === 1 ? startEtcd(options) : startCluster(size, options));
-    {
-      await using first = await start();
-      await first.client.put('a', 'written');
-    }
-    await using second = await start();
-    await expect(second.reset()).rejects.toThrow('would delete data that existed before');
-    expect(await second.client.get('a')).toBe('written');
-  });
+  it.each([1, 3])(
+    'that reopens existing data on disk ignores the seed and rejects reset() (members: %i)',
+    async (size) => {
+      const options = { dataDir, seed: { a: 'seed' }, auth: true };
+      const start = () => (size === 1 ? startEtcd(options) : startCluster(size, options));
+      {
+        await using first = await start();
+        await first.client.put('a', 'written');
+      }
+      await using second = await start();
+      await expect(second.reset()).rejects.toThrow('would delete data that existed before');
+      expect(await second.client.get('a')).toBe('written');
+    },
+  );
 
   it.each([true, false])('includes v2 keys in fork() and reset() (memory: %s)', async (memory) => {
     await using etcd = await startEtcd({ enableV2: true, memory, dataDir });

@@ -124,18 +124,21 @@ describe('a member in memory', () => {
 });
 
 describe('a test with fake timers', () => {
-  it.each([undefined, 'dataDir'])('can write to and read from an embedded member (storage option: %s)', async (where) => {
-    vi.useFakeTimers();
-    try {
-      const options = where === undefined ? {} : { dataDir: join(folder, 'fake-timers') };
-      await withEtcd(options, async (etcd) => {
-        await etcd.client.put('a', 'b');
-        expect(await etcd.client.get('a')).toBe('b');
-      });
-    } finally {
-      vi.useRealTimers();
-    }
-  });
+  it.each([undefined, 'dataDir'])(
+    'can write to and read from an embedded member (storage option: %s)',
+    async (where) => {
+      vi.useFakeTimers();
+      try {
+        const options = where === undefined ? {} : { dataDir: join(folder, 'fake-timers') };
+        await withEtcd(options, async (etcd) => {
+          await etcd.client.put('a', 'b');
+          expect(await etcd.client.get('a')).toBe('b');
+        });
+      } finally {
+        vi.useRealTimers();
+      }
+    },
+  );
 });
 
 describe('a member on disk', () => {
@@ -215,12 +218,15 @@ describe('options', () => {
     [{ keepAlive: 'yes' }, /^option keepAlive must be a boolean, not a string$/],
     [{ maxRequestBytes: 0 }, /^--max-request-bytes is too small for the member to publish/],
     [{ onFatal: 5 }, /^option onFatal must be a function, not a number$/],
-  ])('the invalid options %j are rejected with a message that explains the mistake', async (options, message) => {
-    // As a program without types would call it.
-    const error: unknown = await startEtcd(options as EtcdOptions).catch((reason) => reason);
-    expect(error).toBeInstanceOf(ValueError);
-    expect((error as ValueError).message).toMatch(message);
-  });
+  ])(
+    'the invalid options %j are rejected with a message that explains the mistake',
+    async (options, message) => {
+      // As a program without types would call it.
+      const error: unknown = await startEtcd(options as EtcdOptions).catch((reason) => reason);
+      expect(error).toBeInstanceOf(ValueError);
+      expect((error as ValueError).message).toMatch(message);
+    },
+  );
 
   it.each([0, 2.5, '3', undefined])('%j is rejected as a cluster size', async (size) => {
     await expect(startCluster(size as number)).rejects.toThrow(/^startCluster needs the number of/);

@@ -145,11 +145,14 @@ for (const { runner, own, tags } of CASES) {
       expect(result.passed.sort()).toEqual(source.match(/ok: [^']+/g)?.sort());
     });
 
-    it.each(['misspelt', 'unhit', 'hangs'])('the failure output gives the source line of the broken sample test "%s"', (name) => {
-      const line = source.split('\n').findIndex((text) => text.includes(`bad: ${name}`)) + 1;
-      expect(result.output).toContain(`a.test.js:${line}:`);
-      expect(result.output).not.toContain('test at node_modules');
-    });
+    it.each(['misspelt', 'unhit', 'hangs'])(
+      'the failure output gives the source line of the broken sample test "%s"',
+      (name) => {
+        const line = source.split('\n').findIndex((text) => text.includes(`bad: ${name}`)) + 1;
+        expect(result.output).toContain(`a.test.js:${line}:`);
+        expect(result.output).not.toContain('test at node_modules');
+      },
+    );
 
     it('the etcd fixture logs no slow-disk warning when time advances', () => {
       expect(result.output).not.toContain('slow disk');

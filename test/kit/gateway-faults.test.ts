@@ -28,17 +28,20 @@ describe('fail()', () => {
     ['UNAVAILABLE', 14, 503],
     ['DEADLINE_EXCEEDED', 4, 504],
     ['UNAUTHENTICATED', 16, 401],
-  ] as const)('rejects a gateway call with the injected code %s and the matching HTTP status', async (name, code, status) => {
-    await using etcd = await startEtcd(MANUAL);
-    const fault = etcd.fail({ method: 'put', code: name, message: 'no' });
-    const response = await gatewayPut(etcd, 'a');
-    expect([response.status, await response.json()]).toMatchObject([
-      status,
-      { code, message: 'no' },
-    ]);
-    await gatewayPut(etcd, 'b');
-    expect([fault.hits, await etcd.dump()]).toEqual([1, { b: '1' }]);
-  });
+  ] as const)(
+    'rejects a gateway call with the injected code %s and the matching HTTP status',
+    async (name, code, status) => {
+      await using etcd = await startEtcd(MANUAL);
+      const fault = etcd.fail({ method: 'put', code: name, message: 'no' });
+      const response = await gatewayPut(etcd, 'a');
+      expect([response.status, await response.json()]).toMatchObject([
+        status,
+        { code, message: 'no' },
+      ]);
+      await gatewayPut(etcd, 'b');
+      expect([fault.hits, await etcd.dump()]).toEqual([1, { b: '1' }]);
+    },
+  );
 
   it('with isCarriedOut applies a gateway write but responds with HTTP 503', async () => {
     await using etcd = await startEtcd(MANUAL);
@@ -50,16 +53,19 @@ describe('fail()', () => {
   it.each([
     [false, {}],
     [true, { a: '1' }],
-  ])('makes a gateway lease renewal respond with HTTP 503 (isCarriedOut: %s)', async (isCarriedOut, keys) => {
-    await using etcd = await startEtcd(MANUAL);
-    await post(etcd, 'lease/grant', { ID: 7, TTL: 10 });
-    await gatewayPut(etcd, 'a', { lease: 7 });
-    await etcd.advance('6s');
-    const fault = etcd.fail({ method: 'leaseKeepAlive', isCarriedOut });
-    expect((await post(etcd, 'lease/keepalive', { ID: 7 })).status).toBe(503);
-    await etcd.advance('6s');
-    expect([fault.hits, await etcd.dump()]).toEqual([1, keys]);
-  });
+  ])(
+    'makes a gateway lease renewal respond with HTTP 503 (isCarriedOut: %s)',
+    async (isCarriedOut, keys) => {
+      await using etcd = await startEtcd(MANUAL);
+      await post(etcd, 'lease/grant', { ID: 7, TTL: 10 });
+      await gatewayPut(etcd, 'a', { lease: 7 });
+      await etcd.advance('6s');
+      const fault = etcd.fail({ method: 'leaseKeepAlive', isCarriedOut });
+      expect((await post(etcd, 'lease/keepalive', { ID: 7 })).status).toBe(503);
+      await etcd.advance('6s');
+      expect([fault.hits, await etcd.dump()]).toEqual([1, keys]);
+    },
+  );
 
   it('ends an open watch, and refuses a new one', async () => {
     await using etcd = await startEtcd(MANUAL);
@@ -105,13 +111,16 @@ it('a paused member does not respond on /version, /health or the v2 API until it
   for (const { promise } of held) expect((await promise).status).toBe(200);
 });
 
-it.each(['ENOSPC', 'EIO'] as const)('a gateway write is not acknowledged if the disk fails with %s', async (error) => {
-  await using etcd = await startEtcd(MANUAL);
-  const fault = etcd.disturbDisk({ error });
-  const response = await gatewayPut(etcd, 'a').catch(() => null);
-  expect(response?.status).not.toBe(200);
-  expect(fault.hits).toBeGreaterThan(0);
-});
+it.each(['ENOSPC', 'EIO'] as const)(
+  'a gateway write is not acknowledged if the disk fails with %s',
+  async (error) => {
+    await using etcd = await startEtcd(MANUAL);
+    const fault = etcd.disturbDisk({ error });
+    const response = await gatewayPut(etcd, 'a').catch(() => null);
+    expect(response?.status).not.toBe(200);
+    expect(fault.hits).toBeGreaterThan(0);
+  },
+);
 
 describe('a client link', () => {
   it('with isAdvertised shows its own URLs in the member list, only to its clients', async () => {
@@ -140,37 +149,51 @@ describe('a client link', () => {
     expect(await etcd.dump()).toEqual({});
   });
 
-  it.each(['blackHole', 'delay'] as const)('blocks a gateway write after %s() until the fault is cleared', async (kind) => {
-    await using etcd = await startEtcd(MANUAL);
-    const link = await etcd.link();
-    const fault = link[kind]('1h');
-    const put = gatewayPut(link, 'a');
-    await expect.poll(() => fault.hits).toBeGreaterThan(0);
-    await etcd.advance('1s');
-    expect(await etcd.dump()).toEqual({});
-    fault.clear();
-    expect((await put).status).toBe(200);
-  });
+  it.each(['blackHole', 'delay'] as const)(
+    'blocks a gateway write after %s() until the fault is cleared',
+    async (kind) => {
+      await using etcd = await startEtcd(MANUAL);
+      const link = await etcd.link();
+      const fault = link[kind]('1h');
+      const put = gatewayPut(link, 'a');
+      await expect.poll(() => fault.hits).toBeGreaterThan(0);
+      await etcd.advance('1s');
+      expect(await etcd.dump()).toEqual({});
+      fault.clear();
+      expect((await put).status).toBe(200);
+    },
+  );
 });
 
 describe('in a cluster', () => {
-  it.each(['partition', 'disturb'])('a member that %s() cuts off responds "no leader" to a gateway read that requires a leader', async (kind) => {
-    await using cluster = await startCluster(2, MANUAL);
-    const fault =
-      kind === 'disturb' ? cluster.disturb('m1', 'm2', { loss: 1 }) : cluster.partition();
-    await cluster.advance('5s');
-    const headers = { 'grpc-metadata-hasleader': 'true' };
-    const response = await post(cluster.member('m2'), 'kv/range', { key: btoa('a') }, { headers });
-    expect(await response.json()).toMatchObject({ message: 'etcdserver: no leader' });
-    expect(fault.hits).toBeGreaterThan(0);
-  });
+  it.each(['partition', 'disturb'])(
+    'a member that %s() cuts off responds "no leader" to a gateway read that requires a leader',
+    async (kind) => {
+      await using cluster = await startCluster(2, MANUAL);
+      const fault =
+        kind === 'disturb' ? cluster.disturb('m1', 'm2', { loss: 1 }) : cluster.partition();
+      await cluster.advance('5s');
+      const headers = { 'grpc-metadata-hasleader': 'true' };
+      const response = await post(
+        cluster.member('m2'),
+        'kv/range',
+        { key: btoa('a') },
+        { headers },
+      );
+      expect(await response.json()).toMatchObject({ message: 'etcdserver: no leader' });
+      expect(fault.hits).toBeGreaterThan(0);
+    },
+  );
 
-  it.each(['isolate', 'crash', 'stop'] as const)('%s() on a member fails its open gateway watches and new writes', async (kind) => {
-    await using cluster = await startCluster(2, MANUAL);
-    const member = cluster.member('m1');
-    const next = (await watch(member))().catch(() => 'error');
-    await cluster[kind]('m1', { clients: true });
-    expect(await next).toContain('error');
-    await expect(gatewayPut(member, 'a')).rejects.toThrow();
-  });
+  it.each(['isolate', 'crash', 'stop'] as const)(
+    '%s() on a member fails its open gateway watches and new writes',
+    async (kind) => {
+      await using cluster = await startCluster(2, MANUAL);
+      const member = cluster.member('m1');
+      const next = (await watch(member))().catch(() => 'error');
+      await cluster[kind]('m1', { clients: true });
+      expect(await next).toContain('error');
+      await expect(gatewayPut(member, 'a')).rejects.toThrow();
+    },
+  );
 });

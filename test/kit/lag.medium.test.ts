@@ -61,40 +61,47 @@ const OUTCOMES: Record<string, (roles: Roles, key: string) => Promise<boolean>> 
   },
 };
 
-describe.each(['real', 'manual'] as const)('with behaveAs 3.7 in %s time', { timeout: 120_000 }, (time) => {
-  const options = { behaveAs: '3.7', time, orderSeed: 1 } as const;
+describe.each(['real', 'manual'] as const)(
+  'with behaveAs 3.7 in %s time',
+  { timeout: 120_000 },
+  (time) => {
+    const options = { behaveAs: '3.7', time, orderSeed: 1 } as const;
 
-  it.each(Object.entries(OUTCOMES))('replication lag sometimes means that %s', async (_, round) => {
-    await using cluster = await startCluster(3, options);
-    const roles = await rolesOf(cluster);
-    let seen = 0;
-    for (let i = 0; i < ROUNDS_MAX && seen < 5; i++) if (await round(roles, `k${i}`)) seen++;
-    expect(seen).toBe(5);
-  });
+    it.each(Object.entries(OUTCOMES))(
+      'replication lag sometimes means that %s',
+      async (_, round) => {
+        await using cluster = await startCluster(3, options);
+        const roles = await rolesOf(cluster);
+        let seen = 0;
+        for (let i = 0; i < ROUNDS_MAX && seen < 5; i++) if (await round(roles, `k${i}`)) seen++;
+        expect(seen).toBe(5);
+      },
+    );
 
-  it('linearizable reads and lease calls see every acknowledged write', async () => {
-    await using cluster = await startCluster(3, options);
-    const at = (i: number) => cluster.member(`m${1 + (i % 3)}`).client;
-    for (let i = 0; i < 21; i++) {
-      const { id } = await at(i).rpc.leaseGrant({ ttl: 600 });
-      expect(await at(i + 1).rpc.leaseKeepAlive({ id })).toMatchObject({ ttl: 600 });
-      await at(i).put('k', `${i}`, { lease: id });
-      expect((await at(i + 2).rpc.leaseTimeToLive({ id, keys: true })).keys).toHaveLength(1);
-      expect(await at(i + 1).get('k')).toBe(`${i}`);
-    }
-  });
+    it('linearizable reads and lease calls see every acknowledged write', async () => {
+      await using cluster = await startCluster(3, options);
+      const at = (i: number) => cluster.member(`m${1 + (i % 3)}`).client;
+      for (let i = 0; i < 21; i++) {
+        const { id } = await at(i).rpc.leaseGrant({ ttl: 600 });
+        expect(await at(i + 1).rpc.leaseKeepAlive({ id })).toMatchObject({ ttl: 600 });
+        await at(i).put('k', `${i}`, { lease: id });
+        expect((await at(i + 2).rpc.leaseTimeToLive({ id, keys: true })).keys).toHaveLength(1);
+        expect(await at(i + 1).get('k')).toBe(`${i}`);
+      }
+    });
 
-  it('dump() on an isolated leader includes every committed write', async () => {
-    await using cluster = await startCluster(3, options);
-    for (let i = 0; i < 15; i++) {
-      const { leader, follower } = await rolesOf(cluster);
-      await follower.client.put('k', `${i}`);
-      const cut = cluster.isolate(leader.name);
-      expect(await leader.dump()).toEqual({ k: `${i}` });
-      cut.clear();
-    }
-  });
-});
+    it('dump() on an isolated leader includes every committed write', async () => {
+      await using cluster = await startCluster(3, options);
+      for (let i = 0; i < 15; i++) {
+        const { leader, follower } = await rolesOf(cluster);
+        await follower.client.put('k', `${i}`);
+        const cut = cluster.isolate(leader.name);
+        expect(await leader.dump()).toEqual({ k: `${i}` });
+        cut.clear();
+      }
+    });
+  },
+);
 
 it('no member lags behind the leader after advance()', async () => {
   await using cluster = await startCluster(3, { behaveAs: '3.7', time: 'manual', orderSeed: 1 });

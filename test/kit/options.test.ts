@@ -56,11 +56,14 @@ it.each<[EtcdOptions, string]>([
     { logRotationConfigJson: '{}' },
     'logRotationConfigJson has no effect without enableLogRotation',
   ],
-])('startEtcd() warns only once that an option has no effect (options: %j)', async (options, text) => {
-  const warned = warnings();
-  for (const _ of [1, 2]) await (await startEtcd({ ...options, memory: true })).close();
-  expect(warned()).toBe(`option ${text}`);
-});
+])(
+  'startEtcd() warns only once that an option has no effect (options: %j)',
+  async (options, text) => {
+    const warned = warnings();
+    for (const _ of [1, 2]) await (await startEtcd({ ...options, memory: true })).close();
+    expect(warned()).toBe(`option ${text}`);
+  },
+);
 
 describe('the log options', () => {
   const newFile = (): string => join(mkdtempSync(join(tmpdir(), 'log-')), 'etcd.log');
@@ -69,12 +72,15 @@ describe('the log options', () => {
     [{}, /"level":"info"/, /"level":"debug"/],
     [{ logLevel: 'warn', unsafeNoFsync: true }, /"level":"warn"/, /"level":"info"/],
     [{ logFormat: 'console' }, /\tinfo\t/, /"level"/],
-  ])('set the level and format of the lines in the logOutputs file (options: %j)', async (options, present, absent) => {
-    const file = newFile();
-    await (await startEtcd({ ...options, logOutputs: [file] })).close();
-    expect(readFileSync(file, 'utf8')).toMatch(present);
-    expect(readFileSync(file, 'utf8')).not.toMatch(absent);
-  });
+  ])(
+    'set the level and format of the lines in the logOutputs file (options: %j)',
+    async (options, present, absent) => {
+      const file = newFile();
+      await (await startEtcd({ ...options, logOutputs: [file] })).close();
+      expect(readFileSync(file, 'utf8')).toMatch(present);
+      expect(readFileSync(file, 'utf8')).not.toMatch(absent);
+    },
+  );
 
   it('rotate the log file when it reaches its maximum size', async () => {
     const file = newFile();

@@ -157,26 +157,29 @@ describe('rewind() with revisionPerKey', () => {
     ['a member with auth', () => startEtcd({ auth: true })],
     ['a thread', () => built.startEtcdInThread()],
     ['a cluster', () => startCluster(3, { time: 'manual' })],
-  ])('on %s deletes added keys newest first, and then restores keys oldest first', async (_, start) => {
-    await using etcd = await start();
-    const { client } = etcd;
-    for (const key of ['q/c', 'changed', 'q/a', 'same', 'q/b', 'q/c']) await client.put(key, '1');
-    const checkpoint = await etcd.checkpoint();
-    await client.delete({ prefix: 'q/' });
-    for (const key of ['y', 'x', 'z', 'y', 'changed']) await client.put(key, '2');
-    await using watcher = client.watch({ prefix: '' }, { from: 14 });
-    const rewound = { revision: 20, restored: 4, deleted: 3, expired: [] };
-    expect(await etcd.rewind(checkpoint, PER_KEY)).toEqual(rewound);
-    const events: string[] = [];
-    for await (const { type, key, modRevision } of watcher) {
-      events.push(`${type} ${key} @${modRevision}`);
-      if (modRevision === rewound.revision) break;
-    }
-    expect(events).toEqual([
-      ...['delete z @14', 'delete x @15', 'delete y @16'],
-      ...['put q/c @17', 'put changed @18', 'put q/a @19', 'put q/b @20'],
-    ]);
-  });
+  ])(
+    'on %s deletes added keys newest first, and then restores keys oldest first',
+    async (_, start) => {
+      await using etcd = await start();
+      const { client } = etcd;
+      for (const key of ['q/c', 'changed', 'q/a', 'same', 'q/b', 'q/c']) await client.put(key, '1');
+      const checkpoint = await etcd.checkpoint();
+      await client.delete({ prefix: 'q/' });
+      for (const key of ['y', 'x', 'z', 'y', 'changed']) await client.put(key, '2');
+      await using watcher = client.watch({ prefix: '' }, { from: 14 });
+      const rewound = { revision: 20, restored: 4, deleted: 3, expired: [] };
+      expect(await etcd.rewind(checkpoint, PER_KEY)).toEqual(rewound);
+      const events: string[] = [];
+      for await (const { type, key, modRevision } of watcher) {
+        events.push(`${type} ${key} @${modRevision}`);
+        if (modRevision === rewound.revision) break;
+      }
+      expect(events).toEqual([
+        ...['delete z @14', 'delete x @15', 'delete y @16'],
+        ...['put q/c @17', 'put changed @18', 'put q/a @19', 'put q/b @20'],
+      ]);
+    },
+  );
 
   it('restores 150 keys in their creation order, and blocks other writes until it is done', async () => {
     await using cluster = await startCluster(3, { electionTimeout: 5000 });

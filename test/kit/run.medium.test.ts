@@ -84,12 +84,15 @@ it('etcd-node run adds environment variables with --env, and removes even inheri
   expect(names.sort()).toEqual(['ETCDCTL_API', 'ETCDCTL_DEBUG', 'ETCD_ENDPOINTS']);
 });
 
-it.runIf(process.platform !== 'win32')('etcd-node run --omit-env ETCDCTL_ENDPOINTS lets the program pass --endpoints to etcdctl', async () => {
-  const script = '"$0" dist/etcdctl.js --endpoints "$ETCD_ENDPOINTS" put a 1';
-  const program = ['--', 'sh', '-c', script, process.execPath];
-  await expect(run(...program)).rejects.toThrow('conflicting environment variable');
-  expect((await run('--omit-env', 'ETCDCTL_ENDPOINTS', ...program)).stdout).toBe('OK\n');
-});
+it.runIf(process.platform !== 'win32')(
+  'etcd-node run --omit-env ETCDCTL_ENDPOINTS lets the program pass --endpoints to etcdctl',
+  async () => {
+    const script = '"$0" dist/etcdctl.js --endpoints "$ETCD_ENDPOINTS" put a 1';
+    const program = ['--', 'sh', '-c', script, process.execPath];
+    await expect(run(...program)).rejects.toThrow('conflicting environment variable');
+    expect((await run('--omit-env', 'ETCDCTL_ENDPOINTS', ...program)).stdout).toBe('OK\n');
+  },
+);
 
 it.each([
   ['--port 1 --ports 1-2', '--port and --ports exclude each other'],
@@ -114,31 +117,37 @@ it.runIf(process.platform !== 'win32').each([
   ['no-such-program', 127, 'command not found'],
   ['./LICENSE', 126, 'permission denied'],
   ['./LICENSE/program', 126, 'not a directory'],
-])("etcd-node run gives a shell's error and exit code if it cannot execute %s", async (program, code, cause) => {
-  const stderr = `${program}: ${cause}\n`;
-  await expect(run('--', program)).rejects.toMatchObject({ code, stderr });
-});
+])(
+  "etcd-node run gives a shell's error and exit code if it cannot execute %s",
+  async (program, code, cause) => {
+    const stderr = `${program}: ${cause}\n`;
+    await expect(run('--', program)).rejects.toMatchObject({ code, stderr });
+  },
+);
 
-it.runIf(process.platform !== 'win32')('etcd-node run delivers each SIGINT to the program once', async () => {
-  // Two round trips to the member give `run` time to forward a signal before the count is printed.
-  const script = `let count = 0;
+it.runIf(process.platform !== 'win32')(
+  'etcd-node run delivers each SIGINT to the program once',
+  async () => {
+    // Two round trips to the member give `run` time to forward a signal before the count is printed.
+    const script = `let count = 0;
     const ask = () => fetch(process.env.ETCD_ENDPOINTS + '/health');
     process.on('SIGINT', () => { count++; ask().then(ask).then(() => console.log('' + count)); });
     process.on('SIGTERM', () => process.exit(count));
     process.stdin.resume();
     console.log('ready');`;
-  const args = [...RUN, '--', process.execPath, '-e', script];
-  const parent = spawn(process.execPath, args, { detached: true });
-  onTestFinished(() => void parent.stdin.destroy());
-  const pid = must(parent.pid, 'a process');
-  const lines = createInterface(parent.stdout)[Symbol.asyncIterator]();
-  await lines.next();
-  // A negative id is the process group, which is where a terminal sends Ctrl-C.
-  const targets = [-pid, pid, -pid, -pid, -pid, -pid, pid, -pid];
-  for (const [index, target] of targets.entries()) {
-    process.kill(target, 'SIGINT');
-    expect((await lines.next()).value).toBe(String(index + 1));
-  }
-  parent.kill('SIGTERM');
-  expect(await once(parent, 'exit')).toEqual([targets.length, null]);
-});
+    const args = [...RUN, '--', process.execPath, '-e', script];
+    const parent = spawn(process.execPath, args, { detached: true });
+    onTestFinished(() => void parent.stdin.destroy());
+    const pid = must(parent.pid, 'a process');
+    const lines = createInterface(parent.stdout)[Symbol.asyncIterator]();
+    await lines.next();
+    // A negative id is the process group, which is where a terminal sends Ctrl-C.
+    const targets = [-pid, pid, -pid, -pid, -pid, -pid, pid, -pid];
+    for (const [index, target] of targets.entries()) {
+      process.kill(target, 'SIGINT');
+      expect((await lines.next()).value).toBe(String(index + 1));
+    }
+    parent.kill('SIGTERM');
+    expect(await once(parent, 'exit')).toEqual([targets.length, null]);
+  },
+);

@@ -247,25 +247,31 @@ describe('clusterTest', () => {
       ${SOURCE}`,
   };
 
-  it.each(Object.entries(RUNNERS))('runs tests against a cluster in %s, and prints the logs of only the failed test', { timeout: 120_000 }, async (runner, source) => {
-    const path = join(folder, `cluster-${runner}.test.mjs`);
-    await writeFile(path, source);
-    await writeFile(join(folder, 'vitest.config.mjs'), 'export default {};');
-    const vitest = [join(process.cwd(), 'node_modules/vitest/vitest.mjs'), 'run', '--no-cache'];
-    const args =
-      runner === 'vitest'
-        ? [...vitest, '--testTimeout=60000', '--reporter=tap-flat']
-        : ['--test-reporter=tap'];
-    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
-    const options = { cwd: folder, env, timeout: 100_000 };
-    const { stdout, stderr } = await run('node', [...args, path], options).catch((error) => error);
-    expect(stdout.match(/^(not )?ok/gm), stdout + stderr).toEqual(['ok', 'ok', 'not ok']);
-    expect(stderr).toMatch(/ETCD_NODE_ORDER_SEED=7\nThe fault .* was never hit/);
-    expect(stderr).toMatch(
-      /etcd's log:.*m3 info closed.*call log:.*put "failing": OK.*m3 crashed/s,
-    );
-    expect(stderr).not.toMatch(/passing|simple token is not/);
-  });
+  it.each(Object.entries(RUNNERS))(
+    'runs tests against a cluster in %s, and prints the logs of only the failed test',
+    { timeout: 120_000 },
+    async (runner, source) => {
+      const path = join(folder, `cluster-${runner}.test.mjs`);
+      await writeFile(path, source);
+      await writeFile(join(folder, 'vitest.config.mjs'), 'export default {};');
+      const vitest = [join(process.cwd(), 'node_modules/vitest/vitest.mjs'), 'run', '--no-cache'];
+      const args =
+        runner === 'vitest'
+          ? [...vitest, '--testTimeout=60000', '--reporter=tap-flat']
+          : ['--test-reporter=tap'];
+      const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+      const options = { cwd: folder, env, timeout: 100_000 };
+      const { stdout, stderr } = await run('node', [...args, path], options).catch(
+        (error) => error,
+      );
+      expect(stdout.match(/^(not )?ok/gm), stdout + stderr).toEqual(['ok', 'ok', 'not ok']);
+      expect(stderr).toMatch(/ETCD_NODE_ORDER_SEED=7\nThe fault .* was never hit/);
+      expect(stderr).toMatch(
+        /etcd's log:.*m3 info closed.*call log:.*put "failing": OK.*m3 crashed/s,
+      );
+      expect(stderr).not.toMatch(/passing|simple token is not/);
+    },
+  );
 });
 
 it('import and require give the same copy of the library', async () => {

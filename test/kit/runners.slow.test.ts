@@ -95,19 +95,25 @@ async function jest(config: object, source: string): Promise<Record<string, stri
   return results('jest/bin/jest.js', '--json', '--runInBand');
 }
 
-it.each(['node', 'jsdom'])("embedded members work in Jest's %s environment with fake timers enabled globally", async (name) => {
-  const source = `const [api, timers] = [require(${built('index.js')}), jest];${SCENARIOS}`;
-  const config = { testEnvironment: name, fakeTimers: { enableGlobally: true } };
-  expect(await jest(config, source)).toEqual(PASSED);
-});
+it.each(['node', 'jsdom'])(
+  "embedded members work in Jest's %s environment with fake timers enabled globally",
+  async (name) => {
+    const source = `const [api, timers] = [require(${built('index.js')}), jest];${SCENARIOS}`;
+    const config = { testEnvironment: name, fakeTimers: { enableGlobally: true } };
+    expect(await jest(config, source)).toEqual(PASSED);
+  },
+);
 
-it.each(['happy-dom', 'jsdom'])("embedded members work in Vitest's %s environment with fake timers", async (name) => {
-  const source = `import { createRequire } from 'node:module';
+it.each(['happy-dom', 'jsdom'])(
+  "embedded members work in Vitest's %s environment with fake timers",
+  async (name) => {
+    const source = `import { createRequire } from 'node:module';
     const [api, timers] = [createRequire(${built('.')})(${built('index.js')}), vi];${SCENARIOS}`;
-  await writeFile(join(project, 'a.test.mjs'), source);
-  const flags = ['--run', '--globals', '--no-cache', '--reporter=json', `--environment=${name}`];
-  expect(await results('vitest/vitest.mjs', ...flags)).toEqual(PASSED);
-});
+    await writeFile(join(project, 'a.test.mjs'), source);
+    const flags = ['--run', '--globals', '--no-cache', '--reporter=json', `--environment=${name}`];
+    expect(await results('vitest/vitest.mjs', ...flags)).toEqual(PASSED);
+  },
+);
 
 it('the Jest fixture supports skip, only and timeouts, and closes the store after a timeout', async () => {
   const source = `const { test } = require(${built('jest.cjs')});

@@ -54,19 +54,22 @@ describe('the run and serve commands', { timeout: 120_000 }, () => {
     expect(existsSync(env.ETCD_CACERT)).toBe(false);
   });
 
-  it.runIf(spawnSync('curl', ['--version']).status === 0)('respond as documented to the curl example in docs/control.md', async () => {
-    const page = readFileSync('docs/control.md', 'utf8');
-    const requests = firstCode(page, 'sh', { containing: 'api()' });
-    const shell = ['/usr/bin/env', `PATH=${process.env['PATH']}`, 'bash', '-ec', requests];
-    const { stdout } = await etcdNode('run', '--control', '--', ...shell);
-    const responses = stdout.trim().split('\n');
-    expect(responses.map((line) => JSON.parse(line))).toMatchObject([
-      { path: '/stores/2' },
-      { path: '/faults/3', hits: 0 },
-      {},
-      { unhitFaults: [{ path: '/faults/3' }] },
-    ]);
-  });
+  it.runIf(spawnSync('curl', ['--version']).status === 0)(
+    'respond as documented to the curl example in docs/control.md',
+    async () => {
+      const page = readFileSync('docs/control.md', 'utf8');
+      const requests = firstCode(page, 'sh', { containing: 'api()' });
+      const shell = ['/usr/bin/env', `PATH=${process.env['PATH']}`, 'bash', '-ec', requests];
+      const { stdout } = await etcdNode('run', '--control', '--', ...shell);
+      const responses = stdout.trim().split('\n');
+      expect(responses.map((line) => JSON.parse(line))).toMatchObject([
+        { path: '/stores/2' },
+        { path: '/faults/3', hits: 0 },
+        {},
+        { unhitFaults: [{ path: '/faults/3' }] },
+      ]);
+    },
+  );
 
   it('report the orderSeed of each store and cluster through the control API', async () => {
     const { env, api } = await start(
@@ -87,21 +90,24 @@ describe('the run and serve commands', { timeout: 120_000 }, () => {
   it.each([
     [['--behave-as', '3.7'], '3.7'],
     [[], 'etcd-node'],
-  ])('with the flags %j use behaveAs %s, which is the default for new stores', async (flags, expected) => {
-    const { env, api } = await start(ETCD, 'serve', '--control', ...flags);
-    // Only this server has kept the field `error` of older gateways.
-    const behaviorOf = async (target: { clientUrls: readonly string[] }) => {
-      const refusal = await (await gateway(target, 'kv/put', {})).json();
-      expect(refusal).toMatchObject({ message: 'etcdserver: key is not provided' });
-      return 'error' in Object(refusal) ? 'etcd-node' : '3.7';
-    };
-    expect(await behaviorOf(await api.get(env.ETCD_CONTROL_CLUSTER))).toBe(expected);
-    expect(await behaviorOf(await api.post('/stores'))).toBe(expected);
-    expect(await behaviorOf(await api.post('/clusters', { size: 1 }))).toBe(expected);
-    for (const behaveAs of ['3.7', 'etcd-node']) {
-      expect(await behaviorOf(await api.post('/stores', { behaveAs }))).toBe(behaveAs);
-    }
-  });
+  ])(
+    'with the flags %j use behaveAs %s, which is the default for new stores',
+    async (flags, expected) => {
+      const { env, api } = await start(ETCD, 'serve', '--control', ...flags);
+      // Only this server has kept the field `error` of older gateways.
+      const behaviorOf = async (target: { clientUrls: readonly string[] }) => {
+        const refusal = await (await gateway(target, 'kv/put', {})).json();
+        expect(refusal).toMatchObject({ message: 'etcdserver: key is not provided' });
+        return 'error' in Object(refusal) ? 'etcd-node' : '3.7';
+      };
+      expect(await behaviorOf(await api.get(env.ETCD_CONTROL_CLUSTER))).toBe(expected);
+      expect(await behaviorOf(await api.post('/stores'))).toBe(expected);
+      expect(await behaviorOf(await api.post('/clusters', { size: 1 }))).toBe(expected);
+      for (const behaveAs of ['3.7', 'etcd-node']) {
+        expect(await behaviorOf(await api.post('/stores', { behaveAs }))).toBe(behaveAs);
+      }
+    },
+  );
 
   it('set only the endpoint, user name and password ETCD_ variables if --auth is the only flag', async () => {
     const { stdout } = await etcdNode('run', '--auth', '--', ...PRINT_ENV);

@@ -31,19 +31,22 @@ it.each<[string, (link: ClientLink, etcd: Etcd) => { readonly hits: number }]>([
     'default.disturbDisk({"delay":"1h"}) has blocked',
     (_, etcd) => etcd.disturbDisk({ delay: '1h' }),
   ],
-])('a write that an injected fault stalls causes one warning, which contains: %s', async (text, inject) => {
-  const after = manualChecks();
-  await using etcd = await startEtcd({ memory: true });
-  const link = await etcd.link();
-  await link.client.put('a', '1');
-  expect(after(30)).toEqual([]);
-  const fault = inject(link, etcd);
-  void link.client.put('a', '2').catch(String);
-  await expect.poll(() => fault.hits).toBeGreaterThan(0);
-  expect(after(9)).toEqual([]);
-  expect(after(30)).toEqual([expect.stringContaining(text)]);
-  expect(etcd.callLog().text).toContain(text);
-});
+])(
+  'a write that an injected fault stalls causes one warning, which contains: %s',
+  async (text, inject) => {
+    const after = manualChecks();
+    await using etcd = await startEtcd({ memory: true });
+    const link = await etcd.link();
+    await link.client.put('a', '1');
+    expect(after(30)).toEqual([]);
+    const fault = inject(link, etcd);
+    void link.client.put('a', '2').catch(String);
+    await expect.poll(() => fault.hits).toBeGreaterThan(0);
+    expect(after(9)).toEqual([]);
+    expect(after(30)).toEqual([expect.stringContaining(text)]);
+    expect(etcd.callLog().text).toContain(text);
+  },
+);
 
 it('the kit warns and suggests advance() if a write without a quorum stalls in manual time', async () => {
   const after = manualChecks();

@@ -256,17 +256,22 @@ describe('on a host without Node', () => {
     expect(String(message)).toContain('"created":true');
   });
 
-  it.each(['path', 'abstract'])('the main process sends its readiness notification to a NOTIFY_SOCKET of kind %s', async (kind) => {
-    const abstract = `@etcd-archive-${process.pid}`;
-    const receiver = await NotifyReceiver.listen(kind === 'path' ? join(data, 'notify') : abstract);
-    onTestFinished(() => receiver.close());
-    const env = { NOTIFY_SOCKET: kind === 'path' ? '/data/notify' : abstract };
-    const { pid } = await startMember([], env);
-    const isReady = ({ text }: { text: string }) => text.includes('READY=1');
-    await expect.poll(() => receiver.received.find(isReady)).toMatchObject({ pid, uid: NOBODY });
-    expect(readFileSync(`/proc/${pid}/comm`, 'utf8')).toBe('etcd\n');
-    expect(readlinkSync(`/proc/${pid}/exe`)).toMatch(/\/bin\/etcd$/);
-  });
+  it.each(['path', 'abstract'])(
+    'the main process sends its readiness notification to a NOTIFY_SOCKET of kind %s',
+    async (kind) => {
+      const abstract = `@etcd-archive-${process.pid}`;
+      const receiver = await NotifyReceiver.listen(
+        kind === 'path' ? join(data, 'notify') : abstract,
+      );
+      onTestFinished(() => receiver.close());
+      const env = { NOTIFY_SOCKET: kind === 'path' ? '/data/notify' : abstract };
+      const { pid } = await startMember([], env);
+      const isReady = ({ text }: { text: string }) => text.includes('READY=1');
+      await expect.poll(() => receiver.received.find(isReady)).toMatchObject({ pid, uid: NOBODY });
+      expect(readFileSync(`/proc/${pid}/comm`, 'utf8')).toBe('etcd\n');
+      expect(readlinkSync(`/proc/${pid}/exe`)).toMatch(/\/bin\/etcd$/);
+    },
+  );
 
   it('a member logs the failure and keeps serving if it cannot reach NOTIFY_SOCKET', async () => {
     const flags = memberFlags({ ...address, dataDir: '/data/member' });

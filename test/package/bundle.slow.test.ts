@@ -64,11 +64,14 @@ describe.each([
 it.each([
   ['out.cjs', []],
   ['out.mjs', ['--format=esm', BANNER]],
-])('a client-only bundle (%s) omits the server and runs without node_modules', async (name, flags) => {
-  const file = join(root, name);
-  expect(await outputOf(IMPORT + CLIENT, file, flags)).toBe('b');
-  expect((await stat(file)).size).toBeLessThan(CLIENT_BYTES_MAX);
-});
+])(
+  'a client-only bundle (%s) omits the server and runs without node_modules',
+  async (name, flags) => {
+    const file = join(root, name);
+    expect(await outputOf(IMPORT + CLIENT, file, flags)).toBe('b');
+    expect((await stat(file)).size).toBeLessThan(CLIENT_BYTES_MAX);
+  },
+);
 
 it('the test kit works in a CommonJS bundle when loaded with require()', async () => {
   expect(await outputOf(REQUIRE + KIT, join(project, 'out.cjs'), [])).toBe('b');

@@ -26,7 +26,9 @@ it("the cluster-member example joins Go's etcd as a voter", async () => {
   expect(output).toMatch(/started\W+node .* false /);
 });
 
-it('the patroni-lab example passes as shipped, and fails without synchronous_mode', { timeout: TIMEOUT_MS }, async () => {
+it('the patroni-lab example passes as shipped, and fails without synchronous_mode', {
+  timeout: TIMEOUT_MS,
+}, async () => {
   const project = await installedExample('patroni-lab');
   const report = () => readFile(join(project, 'patroni-results/partition.xml'), 'utf8');
   await run(['npm', 'test'], project);

@@ -199,9 +199,12 @@ describe.each([
     ['another configuration file', { '/etc/etcd/etcd.yaml': '' }],
     ['settings that name no data', { '/etc/default/etcd': '# ETCD_DATA_DIR=/a\nETCD_NAME=s1' }],
     ['a configuration that misses the data', { ...DATA, [CONFIG]: 'data-dir: /var/lib/etcd/new' }],
-  ])('blocks the service from starting if an earlier etcd installation left %s', async (_, files) => {
-    expect(await blocksStart(files)).toBe(true);
-  });
+  ])(
+    'blocks the service from starting if an earlier etcd installation left %s',
+    async (_, files) => {
+      expect(await blocksStart(files)).toBe(true);
+    },
+  );
 
   it.each<[string, Record<string, string>]>([
     [

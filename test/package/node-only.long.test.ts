@@ -40,7 +40,9 @@ it('the test container has Node and no other toolchain', async () => {
   ]);
 });
 
-it('the project builds, and a member starts, in a container that has only Node', { timeout: PODMAN_MS_MAX }, async () => {
+it('the project builds, and a member starts, in a container that has only Node', {
+  timeout: PODMAN_MS_MAX,
+}, async () => {
   const server = podman.start('server', ...(await inCopy(START)));
   const isSettled = () => server.hasEnded || server.log.includes('ready to serve client requests');
   await expect.poll(isSettled, { timeout: PODMAN_MS_MAX }).toBe(true);
@@ -50,7 +52,9 @@ it('the project builds, and a member starts, in a container that has only Node',
   await podman.removeContainers();
 });
 
-it('the test suite passes in a container that has only Node', { timeout: PODMAN_MS_MAX }, async () => {
+it('the test suite passes in a container that has only Node', {
+  timeout: PODMAN_MS_MAX,
+}, async () => {
   const output = await podman.run('run', '--env=NO_COLOR=1', ...(await inCopy(TEST)));
   expect(output).toMatch(/^ +Tests +\d{4,} passed/m);
 });

@@ -123,13 +123,17 @@ it('the server starts normally if NOTIFY_SOCKET is unset or has no listener', as
 it.each([
   [{}, true, '1'],
   [{ NODE_OPTIONS: '--max-semi-space-size=2', MALLOC_ARENA_MAX: '4' }, false, '4'],
-])('the launcher applies the default memory settings that the environment %o does not override', async (env, hasFlag, arenas) => {
-  const program = await start({ env });
-  await program.saw(READY);
-  const words = (file: string) => readFileSync(`/proc/${program.pid}/${file}`, 'utf8').split('\0');
-  expect(words('cmdline').includes('--max-semi-space-size=8')).toBe(hasFlag);
-  expect(words('environ')).toContain(`MALLOC_ARENA_MAX=${arenas}`);
-});
+])(
+  'the launcher applies the default memory settings that the environment %o does not override',
+  async (env, hasFlag, arenas) => {
+    const program = await start({ env });
+    await program.saw(READY);
+    const words = (file: string) =>
+      readFileSync(`/proc/${program.pid}/${file}`, 'utf8').split('\0');
+    expect(words('cmdline').includes('--max-semi-space-size=8')).toBe(hasFlag);
+    expect(words('environ')).toContain(`MALLOC_ARENA_MAX=${arenas}`);
+  },
+);
 
 it('/usr/bin/etcd runs as a single process named etcd', async () => {
   const program = await start({});

@@ -7,7 +7,9 @@ import { join } from 'node:path';
 import { it, onTestFinished } from 'vitest';
 import { expectFirstUse, install, runtime, TIMEOUT_MS } from './installation.ts';
 
-it('the package installs from a git URL and runs on Node 20.19.0', { timeout: TIMEOUT_MS }, async () => {
+it('the package installs from a git URL and runs on Node 20.19.0', {
+  timeout: TIMEOUT_MS,
+}, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'etcd-install-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const project = join(directory, 'project');

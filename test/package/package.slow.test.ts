@@ -78,7 +78,9 @@ it('the npm package installs an etcd-node command that prints its version', asyn
   expect(stdout).toMatch(/^etcd Version: 3\.7\.5\n/);
 });
 
-it('a project that installs the npm package can embed a member', { timeout: START_MS_MAX }, async () => {
+it('a project that installs the npm package can embed a member', {
+  timeout: START_MS_MAX,
+}, async () => {
   await writeFile(join(folder, 'main.mjs'), EMBEDDING);
   const { stdout } = await run(process.execPath, ['main.mjs'], {
     cwd: folder,
@@ -102,7 +104,9 @@ it('a CommonJS project that installs the npm package can embed a member', async 
   expect(stdout).toBe('true 200 index.js\n');
 });
 
-it("the npm package's types compile in a strict TypeScript project", { timeout: INSTALL_MS_MAX }, async () => {
+it("the npm package's types compile in a strict TypeScript project", {
+  timeout: INSTALL_MS_MAX,
+}, async () => {
   const source = `import { startEtcd, type Etcd } from 'etcd-node';
     export const start = (): Promise<Etcd> => startEtcd({ memory: true, heartbeatInterval: 50 });`;
   await writeFile(join(folder, 'use.ts'), source);

@@ -114,49 +114,55 @@ step('7, 9: a member waits for its peers, and becomes ready once it has a quorum
   await Promise.all([one, two].map(start));
 });
 
-step('2, 4, 10: a member runs as one process of user etcd that writes only to its directories', async () => {
-  const pid = await one.property('MainPID');
-  expect((await one.sh(`cat /proc/${pid}/cmdline`)).split('\0').slice(-3, -1)).toEqual([
-    '--config-file',
-    '/etc/etcd/etcd.conf',
-  ]);
-  // As the playbook looks for it that removes a member.
-  expect(await one.sh('ps -u etcd -o pid,command | grep etcd')).toMatch(
-    new RegExp(`^ *${pid} /usr/bin/etcd `, 'm'),
-  );
-  expect(await one.sh(`ps -p ${pid} -o user=,comm=`)).toMatch(/^etcd +etcd$/);
-  expect(await one.sh(`ps --ppid ${pid} -o pid= || true`)).toBe('');
-  expect(await one.sh(`readlink /proc/${pid}/cwd`)).toBe('/data/etcd');
-  const written = 'find / -xdev -newer /tmp/before -user etcd -not -path "/data/etcd*"';
-  expect(await one.sh(`${written} -not -path "/etc/etcd*"`)).toBe('');
-  expect(await one.sh('cd /data/etcd && stat -c %a . member member/snap member/wal')).toBe(
-    '700\n700\n700\n700',
-  );
-});
+step(
+  '2, 4, 10: a member runs as one process of user etcd that writes only to its directories',
+  async () => {
+    const pid = await one.property('MainPID');
+    expect((await one.sh(`cat /proc/${pid}/cmdline`)).split('\0').slice(-3, -1)).toEqual([
+      '--config-file',
+      '/etc/etcd/etcd.conf',
+    ]);
+    // As the playbook looks for it that removes a member.
+    expect(await one.sh('ps -u etcd -o pid,command | grep etcd')).toMatch(
+      new RegExp(`^ *${pid} /usr/bin/etcd `, 'm'),
+    );
+    expect(await one.sh(`ps -p ${pid} -o user=,comm=`)).toMatch(/^etcd +etcd$/);
+    expect(await one.sh(`ps --ppid ${pid} -o pid= || true`)).toBe('');
+    expect(await one.sh(`readlink /proc/${pid}/cwd`)).toBe('/data/etcd');
+    const written = 'find / -xdev -newer /tmp/before -user etcd -not -path "/data/etcd*"';
+    expect(await one.sh(`${written} -not -path "/etc/etcd*"`)).toBe('');
+    expect(await one.sh('cd /data/etcd && stat -c %a . member member/snap member/wal')).toBe(
+      '700\n700\n700\n700',
+    );
+  },
+);
 
-step('3, 24, 25: a member reads the configuration file, and logs its settings in JSON lines', async () => {
-  const log = await one.journal();
-  const lines = log.trimEnd().split('\n');
-  const records = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
-  for (const record of records) {
-    expect(Object.keys(record).slice(0, 2)).toEqual(['level', 'ts']);
-  }
-  expect(log).not.toContain('\x1b');
-  expect(records.find(({ msg }) => msg === 'starting an etcd server')).toMatchObject({
-    name: 'etcd-1',
-    'data-dir': '/data/etcd',
-    'initial-cluster-token': 'etcd',
-    'listen-client-urls': ['https://10.10.10.10:2379', 'https://127.0.0.1:2379'],
-    'advertise-client-urls': ['https://10.10.10.10:2379'],
-    'heartbeat-interval': '100ms',
-    'election-timeout': '1s',
-    'quota-backend-bytes': 8589934592,
-    'auto-compaction-mode': 'periodic',
-    'auto-compaction-retention': '24h0m0s',
-  });
-  expect(log).not.toContain('exceeds');
-  expect(records.filter(({ level }) => level === 'error')).toEqual([]);
-});
+step(
+  '3, 24, 25: a member reads the configuration file, and logs its settings in JSON lines',
+  async () => {
+    const log = await one.journal();
+    const lines = log.trimEnd().split('\n');
+    const records = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
+    for (const record of records) {
+      expect(Object.keys(record).slice(0, 2)).toEqual(['level', 'ts']);
+    }
+    expect(log).not.toContain('\x1b');
+    expect(records.find(({ msg }) => msg === 'starting an etcd server')).toMatchObject({
+      name: 'etcd-1',
+      'data-dir': '/data/etcd',
+      'initial-cluster-token': 'etcd',
+      'listen-client-urls': ['https://10.10.10.10:2379', 'https://127.0.0.1:2379'],
+      'advertise-client-urls': ['https://10.10.10.10:2379'],
+      'heartbeat-interval': '100ms',
+      'election-timeout': '1s',
+      'quota-backend-bytes': 8589934592,
+      'auto-compaction-mode': 'periodic',
+      'auto-compaction-retention': '24h0m0s',
+    });
+    expect(log).not.toContain('exceeds');
+    expect(records.filter(({ level }) => level === 'error')).toEqual([]);
+  },
+);
 
 step('5: a member serves gRPC and HTTP on the same ports, over TLS with ALPN', async () => {
   const { ip } = one;
@@ -323,13 +329,16 @@ step(
   PREPARE_MS_MAX,
 );
 
-step('23: a member serves the metrics for dashboards and alerts within the scrape timeout', async () => {
-  const text = await curl(`-m 8 https://${one.ip}:2379/metrics`);
-  const names = new Set(text.split('\n').map((line) => /^[a-z_]+/.exec(line)?.[0] ?? ''));
-  for (const name of METRICS) expect(names).toContain(name);
-  expect(text).toContain('etcd_server_quota_backend_bytes 8.589934592e+09\n');
-  expect(text).toContain('etcd_cluster_version{cluster_version="3.7"} 1\n');
-});
+step(
+  '23: a member serves the metrics for dashboards and alerts within the scrape timeout',
+  async () => {
+    const text = await curl(`-m 8 https://${one.ip}:2379/metrics`);
+    const names = new Set(text.split('\n').map((line) => /^[a-z_]+/.exec(line)?.[0] ?? ''));
+    for (const name of METRICS) expect(names).toContain(name);
+    expect(text).toContain('etcd_server_quota_backend_bytes 8.589934592e+09\n');
+    expect(text).toContain('etcd_cluster_version{cluster_version="3.7"} 1\n');
+  },
+);
 
 step(
   '17, 18: a member transfers leadership on stop, and ignores a changed initial-cluster on restart',
@@ -370,16 +379,19 @@ step('19: a member exits with 0 after it has removed itself', async () => {
   expect(left.sort()).toEqual(['etcd-1', 'etcd-2']);
 });
 
-step('22, at the end: a gRPC watch that stayed open through membership changes receives every new event', async () => {
-  const program = watch;
-  if (program === null) throw new Error('the stream was not begun');
-  for (let i = 0; i < COUNTED; i++) await operate(`etcdctl put /pg/pg-test/leader pg-test-${i}`);
-  await program.saw(`pg-test-${COUNTED - 1}\n`);
-  expect(program.output.match(/pg-test-\d/g)).toEqual(
-    Array.from({ length: COUNTED }, (_, i) => `pg-test-${i}`),
-  );
-  expect(program.log).toBe('');
-});
+step(
+  '22, at the end: a gRPC watch that stayed open through membership changes receives every new event',
+  async () => {
+    const program = watch;
+    if (program === null) throw new Error('the stream was not begun');
+    for (let i = 0; i < COUNTED; i++) await operate(`etcdctl put /pg/pg-test/leader pg-test-${i}`);
+    await program.saw(`pg-test-${COUNTED - 1}\n`);
+    expect(program.output.match(/pg-test-\d/g)).toEqual(
+      Array.from({ length: COUNTED }, (_, i) => `pg-test-${i}`),
+    );
+    expect(program.log).toBe('');
+  },
+);
 
 step('26: a member exits with 1 when it cannot start', async () => {
   await three.sh('mv /etc/etcd/server.key /tmp/kept.key');

@@ -10,11 +10,15 @@ const DURATION = /\([\d.]+ms\)/g;
 /** etcdctl pads an ID with spaces where it has leading zeros. */
 const ID = /\b[\da-f]{10,16}\b/g;
 
-it('the test-a-service tutorial runs and prints the output that it shows', { timeout: PAGE_MS_MAX }, async () => {
+it('the test-a-service tutorial runs and prints the output that it shows', {
+  timeout: PAGE_MS_MAX,
+}, async () => {
   await expectTutorial('test-a-service', DURATION);
 });
 
-it("the add-a-member tutorial runs against Go's etcd and prints the output that it shows", { timeout: PAGE_MS_MAX }, async () => {
+it("the add-a-member tutorial runs against Go's etcd and prints the output that it shows", {
+  timeout: PAGE_MS_MAX,
+}, async () => {
   const go = dirname(await referenceProgram('etcd'));
   // A cluster of two loses its leader if a busy machine stalls either member for an election timeout.
   await expectTutorial('add-a-member', ID, `export PATH='${go}':$PATH ETCD_ELECTION_TIMEOUT=5000`);

@@ -51,29 +51,35 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
 /** These have the maintainer scripts, unit and configuration of eefdbee. */
 const REPEATS = IS_FULL ? [] : ['6dedf14', '475e55d', '91097d9b'];
 
-describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))('an upgrade from release %s', (commit) => {
-  it.each(Object.entries(MANAGERS))('with the %s package keeps data and settings', async (kind, manager) => {
-    const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
-    onTestFinished(() => machine.close());
-    const install = async (paths: string[]) => {
-      const path = paths.find((each) => each.endsWith(`.${kind}`)) ?? `no ${kind}`;
-      await machine.copy(path, '/tmp/');
-      await machine.sh(`${manager.install} /tmp/${basename(path)} </dev/null`);
-    };
-    await machine.sh(`dpkg --purge --force-all etcd-client etcd-server
+describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))(
+  'an upgrade from release %s',
+  (commit) => {
+    it.each(Object.entries(MANAGERS))(
+      'with the %s package keeps data and settings',
+      async (kind, manager) => {
+        const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
+        onTestFinished(() => machine.close());
+        const install = async (paths: string[]) => {
+          const path = paths.find((each) => each.endsWith(`.${kind}`)) ?? `no ${kind}`;
+          await machine.copy(path, '/tmp/');
+          await machine.sh(`${manager.install} /tmp/${basename(path)} </dev/null`);
+        };
+        await machine.sh(`dpkg --purge --force-all etcd-client etcd-server
       rm -rf /etc/etcd /var/lib/etcd
       ${RPM} --initdb`);
 
-    await install(Object.values(await packagesOf(commit)));
-    expect(await machine.sh(manager.version)).toMatch(/\+node0\.[145678]\.0-1$/);
-    await machine.sh(`echo '# mine' >>${CONFIG}`);
-    await request(machine, 'put', { key: 'aw==', value: 'dg==' });
+        await install(Object.values(await packagesOf(commit)));
+        expect(await machine.sh(manager.version)).toMatch(/\+node0\.[145678]\.0-1$/);
+        await machine.sh(`echo '# mine' >>${CONFIG}`);
+        await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 
-    await install(current);
-    expect(await machine.sh(manager.version)).toBe(VERSION);
-    expect(await machine.sh(manager.verify)).toBe('');
-    expect(await machine.sh(`tail -n 1 ${CONFIG}`)).toBe('# mine');
-    expect(await request(machine, 'range', { key: 'aw==' })).toContain('"value":"dg=="');
-    expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.5\n/);
-  });
-});
+        await install(current);
+        expect(await machine.sh(manager.version)).toBe(VERSION);
+        expect(await machine.sh(manager.verify)).toBe('');
+        expect(await machine.sh(`tail -n 1 ${CONFIG}`)).toBe('# mine');
+        expect(await request(machine, 'range', { key: 'aw==' })).toContain('"value":"dg=="');
+        expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.5\n/);
+      },
+    );
+  },
+);

@@ -61,31 +61,37 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       },
       /db-b .*authentication failed/i,
     ],
-  ])('the check reports that no Patroni cluster forms if the configuration has %s', async ([, change = {}, message], test) => {
-    const { failures, output, notTested } = await check(
-      test,
-      change,
-      'switchover,node-crash',
-      1,
-      '--parallel=1',
-      '--allow-commands',
-      ...(change.both?.['etcd3'] ? [OLDER_ETCD] : []),
-    );
-    const checks = [{ text: 'cluster-forms', observed: expect.stringMatching(message) }];
-    expect(failures).toMatchObject([{ checks }, { checks }]);
-    expect(output.match(/did not form/g)).toHaveLength(1);
-    expect(notTested.join()).toContain('postgresql.pg_hba');
-  });
+  ])(
+    'the check reports that no Patroni cluster forms if the configuration has %s',
+    async ([, change = {}, message], test) => {
+      const { failures, output, notTested } = await check(
+        test,
+        change,
+        'switchover,node-crash',
+        1,
+        '--parallel=1',
+        '--allow-commands',
+        ...(change.both?.['etcd3'] ? [OLDER_ETCD] : []),
+      );
+      const checks = [{ text: 'cluster-forms', observed: expect.stringMatching(message) }];
+      expect(failures).toMatchObject([{ checks }, { checks }]);
+      expect(output.match(/did not form/g)).toHaveLength(1);
+      expect(notTested.join()).toContain('postgresql.pg_hba');
+    },
+  );
 
   it.for([
     ['pg_hba-pg_rewind', 'node-crash', 'replicas-rejoin'],
     ['restapi-address', 'dcs-outage', 'writes-resume'],
     ['restapi-password', 'dcs-outage', 'writes-resume'],
     ['restapi-allowlist', 'dcs-outage', 'writes-resume'],
-  ] as const)('a configuration with the defect %s fails the %s scenario', async ([rule, failure, text], test) => {
-    const { failures } = await check(test, DEFECTS[rule][0] ?? {}, failure, 1);
-    expect(failures.map((trial) => failedInLab(trial, text))).toEqual([true]);
-  });
+  ] as const)(
+    'a configuration with the defect %s fails the %s scenario',
+    async ([rule, failure, text], test) => {
+      const { failures } = await check(test, DEFECTS[rule][0] ?? {}, failure, 1);
+      expect(failures.map((trial) => failedInLab(trial, text))).toEqual([true]);
+    },
+  );
 
   it('the check reports that a socket in the data directory breaks pg_rewind, and recommends moving it', async (test) => {
     const both = { 'postgresql.parameters.unix_socket_directories': '.' };

@@ -109,13 +109,19 @@ it.runIf(isInstalled).each([
   ['\n', 'cannot use the sandbox'],
   ['unconfined\n', "another cluster's WAL"],
   ['\x04', 'no answer'],
-])('check --allow-commands asks at a terminal before it runs without the sandbox (typed answer: %j)', (input, text) => {
-  const { dir, file } = withArchive(SEGMENT);
-  writeFileSync(join(dir, 'a.yml'), file);
-  const command = `${process.execPath} dist/etcd.js lab patroni check ${dir}/a.yml --out ${dir} --allow-commands --tls`;
-  const { stdout } = spawnSync('script', ['-qc', command, '/dev/null'], { input, timeout: 60_000 });
-  expect(String(stdout)).toMatch(new RegExp(`in the sandbox instead.*${text}`, 's'));
-});
+])(
+  'check --allow-commands asks at a terminal before it runs without the sandbox (typed answer: %j)',
+  (input, text) => {
+    const { dir, file } = withArchive(SEGMENT);
+    writeFileSync(join(dir, 'a.yml'), file);
+    const command = `${process.execPath} dist/etcd.js lab patroni check ${dir}/a.yml --out ${dir} --allow-commands --tls`;
+    const { stdout } = spawnSync('script', ['-qc', command, '/dev/null'], {
+      input,
+      timeout: 60_000,
+    });
+    expect(String(stdout)).toMatch(new RegExp(`in the sandbox instead.*${text}`, 's'));
+  },
+);
 
 it.each([
   [
@@ -128,9 +134,12 @@ it.each([
   [['--max-downtime', 'long'], {}, /--max-downtime must be a duration/],
   [['--patroni', './none'], {}, /none|not installed/],
   [[], { tags: { nofailover: true } }, /forbid a promotion/],
-])('the check exits with 2 and reports an error for invalid input (flags: %j, settings: %j)', async (flags, local, error) => {
-  const run = startCheck(patroniFile({}, local), flags);
-  await run.expectExit(2);
-  expect(run.program.log).toMatch(error);
-  expect(run.file('xml')).toMatch(/<testsuites [^>]*errors="[1-9]/);
-});
+])(
+  'the check exits with 2 and reports an error for invalid input (flags: %j, settings: %j)',
+  async (flags, local, error) => {
+    const run = startCheck(patroniFile({}, local), flags);
+    await run.expectExit(2);
+    expect(run.program.log).toMatch(error);
+    expect(run.file('xml')).toMatch(/<testsuites [^>]*errors="[1-9]/);
+  },
+);

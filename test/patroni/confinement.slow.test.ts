@@ -77,57 +77,66 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
     it.for([
       ['root', []],
       ['an ordinary user', AS_POSTGRES],
-    ] as const)('keeps a command run by %s from touching the host, and leaves no process or file when killed', async ([, as]) => {
-      const dir = mkdtempSync(join(tmpdir(), 'confined-'));
-      const at = (path: string): string => join(dir, path);
-      for (const path of ['tmp', 'shared/data']) mkdirSync(at(path), { recursive: true });
-      const files = ['file', 'shared/file', 'shared/data/PG_VERSION'].map(at);
-      for (const file of files) writeFileSync(file, 'real');
-      const victim = spawn('setpriv', [...AS_POSTGRES.slice(1), 'sleep', '600']);
-      const servers = [{ host: '127.0.0.1', port: 0 }, { path: at('shared/socket') }].map(
-        (address) => createServer((socket) => socket.destroy()).listen(address),
-      );
-      onTestFinished(() => {
-        victim.kill();
-        for (const server of servers) server.close();
-        rmSync(dir, { recursive: true });
-      });
-      await Promise.all(servers.map((server) => once(server, 'listening')));
-      const { port } = Object(servers[0]?.address()) as AddressInfo;
-      writeFileSync(at('try'), attempts(dir, victim.pid, port), { mode: 0o755 });
-      const callbacks = { on_start: at('try') };
-      writeFileSync(at('patroni.yml'), patroniFile({}, { postgresql: { callbacks } }));
-      const command = [
-        ...as,
-        ...install(dir),
-        'lab',
-        'patroni',
-        'check',
-        'patroni.yml',
-        '--only=partition',
-      ];
-      chmodSync(dir, 0o755);
-      spawnSync('chown', ['-R', 'postgres', dir]);
+    ] as const)(
+      'keeps a command run by %s from touching the host, and leaves no process or file when killed',
+      async ([, as]) => {
+        const dir = mkdtempSync(join(tmpdir(), 'confined-'));
+        const at = (path: string): string => join(dir, path);
+        for (const path of ['tmp', 'shared/data']) mkdirSync(at(path), { recursive: true });
+        const files = ['file', 'shared/file', 'shared/data/PG_VERSION'].map(at);
+        for (const file of files) writeFileSync(file, 'real');
+        const victim = spawn('setpriv', [...AS_POSTGRES.slice(1), 'sleep', '600']);
+        const servers = [{ host: '127.0.0.1', port: 0 }, { path: at('shared/socket') }].map(
+          (address) => createServer((socket) => socket.destroy()).listen(address),
+        );
+        onTestFinished(() => {
+          victim.kill();
+          for (const server of servers) server.close();
+          rmSync(dir, { recursive: true });
+        });
+        await Promise.all(servers.map((server) => once(server, 'listening')));
+        const { port } = Object(servers[0]?.address()) as AddressInfo;
+        writeFileSync(at('try'), attempts(dir, victim.pid, port), { mode: 0o755 });
+        const callbacks = { on_start: at('try') };
+        writeFileSync(at('patroni.yml'), patroniFile({}, { postgresql: { callbacks } }));
+        const command = [
+          ...as,
+          ...install(dir),
+          'lab',
+          'patroni',
+          'check',
+          'patroni.yml',
+          '--only=partition',
+        ];
+        chmodSync(dir, 0o755);
+        spawnSync('chown', ['-R', 'postgres', dir]);
 
-      const flags = ['--nodes=2', '--sandbox', '--allow-commands', '--share', at('shared')];
-      const program = new Program([...command, ...flags], { cwd: dir, env: { TMPDIR: at('tmp') } });
-      onTestFinished(() => program.close());
-      const [, reached, namespace = ''] = await vi.waitUntil(() => {
-        expect(program.hasEnded, program.output + program.log).toBe(false);
-        const log = at(`tmp/${temporaryFiles(at('tmp'))[0]}/lab/pg1.log`);
-        return existsSync(log) && /reached: (.*) (pid:\S+)\n/.exec(readFileSync(log, 'utf8'));
-      }, WAIT);
-      expect(reached).toBe('shared');
-      expect(files.map((file) => readFileSync(file, 'utf8'))).toEqual(['real', 'real', 'real']);
+        const flags = ['--nodes=2', '--sandbox', '--allow-commands', '--share', at('shared')];
+        const program = new Program([...command, ...flags], {
+          cwd: dir,
+          env: { TMPDIR: at('tmp') },
+        });
+        onTestFinished(() => program.close());
+        const [, reached, namespace = ''] = await vi.waitUntil(() => {
+          expect(program.hasEnded, program.output + program.log).toBe(false);
+          const log = at(`tmp/${temporaryFiles(at('tmp'))[0]}/lab/pg1.log`);
+          return existsSync(log) && /reached: (.*) (pid:\S+)\n/.exec(readFileSync(log, 'utf8'));
+        }, WAIT);
+        expect(reached).toBe('shared');
+        expect(files.map((file) => readFileSync(file, 'utf8'))).toEqual(['real', 'real', 'real']);
 
-      expect(processesIn(namespace).length).toBeGreaterThan(5);
-      program.kill('SIGKILL');
-      const rest = () => [...processesIn(namespace), ...left(dir), ...temporaryFiles(at('tmp'))];
-      await expect.poll(rest, WAIT).toEqual([]);
+        expect(processesIn(namespace).length).toBeGreaterThan(5);
+        program.kill('SIGKILL');
+        const rest = () => [...processesIn(namespace), ...left(dir), ...temporaryFiles(at('tmp'))];
+        await expect.poll(rest, WAIT).toEqual([]);
 
-      const { stdout } = await promisify(execFile)('setpriv', [...AS_POSTGRES.slice(1), at('try')]);
-      expect(stdout, 'unconfined').toContain('shared file other data process tcp unix');
-    });
+        const { stdout } = await promisify(execFile)('setpriv', [
+          ...AS_POSTGRES.slice(1),
+          at('try'),
+        ]);
+        expect(stdout, 'unconfined').toContain('shared file other data process tcp unix');
+      },
+    );
 
     it("fails its safety check if it shares the host's network, can write host files or has privileges", async () => {
       const namespaces = NAMESPACES.map((kind) => readlinkSync(`/proc/self/ns/${kind}`));
@@ -171,21 +180,27 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
         'loopback: Failed RTM_NEWADDR: Operation not permitted',
       ],
       [['--sandbox'], /needs bubblewrap 0.4.1/, 'unable to drop root uid: Invalid argument'],
-    ] as const)('explains why it is unavailable if bubblewrap fails (flags: %j, expected message: %s)', async ([flags, text, message]) => {
-      const dir = mkdtempSync(join(tmpdir(), 'confined-'));
-      const refusal = `#!/bin/sh\necho "bwrap: ${message}" >&2; exit 1`;
-      writeFileSync(join(dir, 'bwrap'), refusal, { mode: 0o755 });
-      writeFileSync(join(dir, 'a.yml'), patroniFile());
-      const args = ['lab', 'patroni', 'check', join(dir, 'a.yml'), '--out', dir, ...flags];
-      const env = { PATH: `${dir}:${process.env['PATH']}` };
-      const program = new Program([process.execPath, 'dist/etcd.js', ...args], { env });
-      onTestFinished(async () => {
-        program.kill('SIGINT');
-        await program.end(LAB_MS_MAX);
-        rmSync(dir, { recursive: true });
-      }, LAB_MS_MAX);
-      await vi.waitUntil(() => program.hasEnded || program.output.includes('starting a lab'), WAIT);
-      expect(program.output + program.log).toMatch(text);
-    });
+    ] as const)(
+      'explains why it is unavailable if bubblewrap fails (flags: %j, expected message: %s)',
+      async ([flags, text, message]) => {
+        const dir = mkdtempSync(join(tmpdir(), 'confined-'));
+        const refusal = `#!/bin/sh\necho "bwrap: ${message}" >&2; exit 1`;
+        writeFileSync(join(dir, 'bwrap'), refusal, { mode: 0o755 });
+        writeFileSync(join(dir, 'a.yml'), patroniFile());
+        const args = ['lab', 'patroni', 'check', join(dir, 'a.yml'), '--out', dir, ...flags];
+        const env = { PATH: `${dir}:${process.env['PATH']}` };
+        const program = new Program([process.execPath, 'dist/etcd.js', ...args], { env });
+        onTestFinished(async () => {
+          program.kill('SIGINT');
+          await program.end(LAB_MS_MAX);
+          rmSync(dir, { recursive: true });
+        }, LAB_MS_MAX);
+        await vi.waitUntil(
+          () => program.hasEnded || program.output.includes('starting a lab'),
+          WAIT,
+        );
+        expect(program.output + program.log).toMatch(text);
+      },
+    );
   },
 );

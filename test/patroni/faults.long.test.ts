@@ -73,18 +73,21 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await ask('heal')).toMatch(/LOST WRITES: pg2 lacks [1-9].*All replicas follow pg2/s);
   });
 
-  it.each(['etcd3', 'etcd'])('restores etcd from a backup and wipes it, and replication continues (--dcs %s)', async (dcs) => {
-    await start('--nodes', '2', '--dcs', dcs);
-    await expect(ask('restore-dcs')).rejects.toThrow('there is no backup');
-    await ask('backup-dcs');
-    await ask('set', 'maximum_lag_on_failover=7654321');
-    expect(await patronictl('show-config')).toContain('7654321');
-    expect(await ask('restore-dcs')).toMatch(/with a new cluster token.*All replicas follow/s);
-    expect(await patronictl('show-config')).not.toContain('7654321');
-    await etcdctl('put', 'later', 'value');
-    expect(await ask('wipe-dcs')).toMatch(/with a new cluster token.*All replicas follow/s);
-    expect(await etcdctl('get', 'later')).toBe('');
-  });
+  it.each(['etcd3', 'etcd'])(
+    'restores etcd from a backup and wipes it, and replication continues (--dcs %s)',
+    async (dcs) => {
+      await start('--nodes', '2', '--dcs', dcs);
+      await expect(ask('restore-dcs')).rejects.toThrow('there is no backup');
+      await ask('backup-dcs');
+      await ask('set', 'maximum_lag_on_failover=7654321');
+      expect(await patronictl('show-config')).toContain('7654321');
+      expect(await ask('restore-dcs')).toMatch(/with a new cluster token.*All replicas follow/s);
+      expect(await patronictl('show-config')).not.toContain('7654321');
+      await etcdctl('put', 'later', 'value');
+      expect(await ask('wipe-dcs')).toMatch(/with a new cluster token.*All replicas follow/s);
+      expect(await etcdctl('get', 'later')).toBe('');
+    },
+  );
 
   it('can kill PostgreSQL and Patroni separately, and leaves no process behind when it is killed itself', async () => {
     const lab = await start('--members', '1');

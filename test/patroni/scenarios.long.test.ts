@@ -56,30 +56,40 @@ function compare(result: Result, saw: ReturnType<Witness['report']>): void {
   });
 }
 
-describe.runIf(isInstalled)("the lab's verdict matches what an independent PostgreSQL client observes", { timeout: LAB_MS_MAX }, () => {
-  // scenarios.mjs runs all shipped scenarios. These lose rows, lose none, and stop writes.
-  it.each(['partition', 'frozen-patroni-sync', 'dcs-outage'])('in the scenario %s', async (name) => {
-    await witnessed(shipped(name));
-  });
+describe.runIf(isInstalled)(
+  "the lab's verdict matches what an independent PostgreSQL client observes",
+  { timeout: LAB_MS_MAX },
+  () => {
+    // scenarios.mjs runs all shipped scenarios. These lose rows, lose none, and stop writes.
+    it.each(['partition', 'frozen-patroni-sync', 'dcs-outage'])(
+      'in the scenario %s',
+      async (name) => {
+        await witnessed(shipped(name));
+      },
+    );
 
-  // Without pg_rewind the loser keeps its rows, so the witness cannot miss the last one.
-  it('in a split brain after which one primary cannot rejoin', async () => {
-    const config = '  config: {bootstrap: {dcs: {postgresql: {use_pg_rewind: false}}}}';
-    const scenario = shipped('frozen-patroni').replace('steps:', `${config}\nsettle: 40s\nsteps:`);
-    const { verdict } = await witnessed(`${scenario}  - replicas-rejoin # fails\n`);
-    expect(verdict?.splitBrain).toMatchObject({ nodes: ['pg1', 'pg2'] });
-  });
+    // Without pg_rewind the loser keeps its rows, so the witness cannot miss the last one.
+    it('in a split brain after which one primary cannot rejoin', async () => {
+      const config = '  config: {bootstrap: {dcs: {postgresql: {use_pg_rewind: false}}}}';
+      const scenario = shipped('frozen-patroni').replace(
+        'steps:',
+        `${config}\nsettle: 40s\nsteps:`,
+      );
+      const { verdict } = await witnessed(`${scenario}  - replicas-rejoin # fails\n`);
+      expect(verdict?.splitBrain).toMatchObject({ nodes: ['pg1', 'pg2'] });
+    });
 
-  it('when PostgreSQL stalls but no write fails', async () => {
-    const { verdict } = await witnessed(`lab: {nodes: 2, members: 1}
+    it('when PostgreSQL stalls but no write fails', async () => {
+      const { verdict } = await witnessed(`lab: {nodes: 2, members: 1}
 steps: [freeze-postgres leader for 8s]
 expect:
   - stall-at-most 5s # fails
   - unavailable-at-most 5s # fails
   - no-lost-writes`);
-    expect(verdict?.writes.failed).toBe(0);
-  });
-});
+      expect(verdict?.writes.failed).toBe(0);
+    });
+  },
+);
 
 describe.runIf(isInstalled)('a scenario run', { timeout: LAB_MS_MAX }, () => {
   const start = (steps: string, expected = 'no-lost-writes'): ScenarioRun =>
@@ -91,13 +101,16 @@ describe.runIf(isInstalled)('a scenario run', { timeout: LAB_MS_MAX }, () => {
   it.each([
     ['SIGINT', /Started pg1/],
     ['SIGTERM', /wait 10m/],
-  ] as const)('cleans up and exits with 2 if it receives %s after printing %s', async (signal, moment) => {
-    const run = start(FROZEN);
-    await run.untilPrinted(moment);
-    run.program.kill(signal);
-    await run.expectExit(2);
-    expect(run.result.error).toContain(`interrupted by ${signal}`);
-  });
+  ] as const)(
+    'cleans up and exits with 2 if it receives %s after printing %s',
+    async (signal, moment) => {
+      const run = start(FROZEN);
+      await run.untilPrinted(moment);
+      run.program.kill(signal);
+      await run.expectExit(2);
+      expect(run.result.error).toContain(`interrupted by ${signal}`);
+    },
+  );
 
   it('that is killed leaves nothing behind but a result marked as unfinished', async () => {
     const run = start(FROZEN);

@@ -62,8 +62,11 @@ it.each([
   [['switchover', '--patroni', './none'], /none|Patroni/],
   [['switchover', '--dir', '.'], /is not empty/],
   [['none.yml'], /there is no file none.yml.*patroni-hang/s],
-])('a scenario run exits with 2 and an explanation for the invalid arguments %j', async (args, error) => {
-  const run = new ScenarioRun(args);
-  await run.expectExit(2);
-  expect(run.program.log).toMatch(error);
-});
+])(
+  'a scenario run exits with 2 and an explanation for the invalid arguments %j',
+  async (args, error) => {
+    const run = new ScenarioRun(args);
+    await run.expectExit(2);
+    expect(run.program.log).toMatch(error);
+  },
+);

@@ -50,12 +50,17 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   it.for([
     ['isolate pg2', 1],
     ['isolate pg2 for 1s', 0],
-  ] as const)('that expects a delayed standby to rejoin after the step "%s" exits with %i', async ([step, code], test) => {
-    const postgresql = { recovery_conf: { recovery_min_apply_delay: '1h' } };
-    const lab = { 'node-config': { pg2: { tags: { nofailover: true }, postgresql } } };
-    const steps = [step, 'wait 1s'];
-    await start(test, { lab, steps, settle: '10s', expect: ['replicas-rejoin'] }).expectExit(code);
-  });
+  ] as const)(
+    'that expects a delayed standby to rejoin after the step "%s" exits with %i',
+    async ([step, code], test) => {
+      const postgresql = { recovery_conf: { recovery_min_apply_delay: '1h' } };
+      const lab = { 'node-config': { pg2: { tags: { nofailover: true }, postgresql } } };
+      const steps = [step, 'wait 1s'];
+      await start(test, { lab, steps, settle: '10s', expect: ['replicas-rejoin'] }).expectExit(
+        code,
+      );
+    },
+  );
 
   it('reports that tags.failover_priority is ignored only if Patroni is older than 3.2', async (test) => {
     const lab = { 'node-config': { pg2: { tags: { failover_priority: 0 } } } };
@@ -94,11 +99,14 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   it.for([
     [1_048_576, 0],
     [1_000_000_000, 1],
-  ] as const)('with a lagging replica and maximum_lag_on_failover %i exits with %i', async ([bytes, code], test) => {
-    const run = start(test, 'lagging-replica', patroniFile({ maximum_lag_on_failover: bytes }));
-    await run.expectExit(code);
-    expect(statusesOf(run)).toEqual(Array(2).fill(code === 0 ? 'passed' : 'failed'));
-  });
+  ] as const)(
+    'with a lagging replica and maximum_lag_on_failover %i exits with %i',
+    async ([bytes, code], test) => {
+      const run = start(test, 'lagging-replica', patroniFile({ maximum_lag_on_failover: bytes }));
+      await run.expectExit(code);
+      expect(statusesOf(run)).toEqual(Array(2).fill(code === 0 ? 'passed' : 'failed'));
+    },
+  );
 
   it('that kills Patroni has no split brain if a watchdog resets the node, which then rejoins', async (test) => {
     const expected = ['one-primary', 'new-leader', 'replicas-rejoin'];

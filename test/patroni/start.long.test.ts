@@ -38,20 +38,23 @@ function openParent(): string {
 }
 
 describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
-  it.each(['initdb', 'pg_basebackup'])('starts successfully after Ctrl-C interrupted its previous start during %s', async (program) => {
-    const first = launch(SMALL);
-    const pattern = new RegExp(`/${program} `);
-    await vi.waitUntil(() => pidsOf(pattern).length > 0, { timeout: LAB_MS_MAX, interval: 10 });
-    first.child.kill('SIGINT');
-    expect(await first.exitCode).toBe(0);
-    await untilNothingIsLeft();
+  it.each(['initdb', 'pg_basebackup'])(
+    'starts successfully after Ctrl-C interrupted its previous start during %s',
+    async (program) => {
+      const first = launch(SMALL);
+      const pattern = new RegExp(`/${program} `);
+      await vi.waitUntil(() => pidsOf(pattern).length > 0, { timeout: LAB_MS_MAX, interval: 10 });
+      first.child.kill('SIGINT');
+      expect(await first.exitCode).toBe(0);
+      await untilNothingIsLeft();
 
-    await start(...SMALL);
-    await sql('create table t ()');
-    expect(await sql("select count(*) from pg_stat_replication where state = 'streaming'")).toBe(
-      '1',
-    );
-  });
+      await start(...SMALL);
+      await sql('create table t ()');
+      expect(await sql("select count(*) from pg_stat_replication where state = 'streaming'")).toBe(
+        '1',
+      );
+    },
+  );
 
   it('runs commands from standard input when Patroni uses log.dir and TLS on its REST API', async () => {
     await start(...SMALL, '--tls');
@@ -76,13 +79,15 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(lab.output()).not.toContain('lab> verdict');
   });
 
-  it.each([false, true])("applies a user's configuration, and runs its shell commands only if allowed (--allow-commands=%s)", async (isAllowed) => {
-    const [dir, config, ran] = ['lab', 'patroni.yml', 'ran'].map((name) =>
-      join(openParent(), name),
-    );
-    writeFileSync(
-      `${config}`,
-      `scope: production
+  it.each([false, true])(
+    "applies a user's configuration, and runs its shell commands only if allowed (--allow-commands=%s)",
+    async (isAllowed) => {
+      const [dir, config, ran] = ['lab', 'patroni.yml', 'ran'].map((name) =>
+        join(openParent(), name),
+      );
+      writeFileSync(
+        `${config}`,
+        `scope: production
 bootstrap:
   dcs: {ttl: 33, postgresql: {parameters: {work_mem: 7MB, archive_mode: on}}}
 postgresql:
@@ -90,23 +95,24 @@ postgresql:
   parameters: {archive_command: 'touch ${ran}-archive'}
   callbacks: {on_start: 'sh -c "touch ${ran}-callback"'}
 `,
-    );
-    const flags = [...SMALL, `--dir=${dir}`, `--config=${config}`];
-    const lab = launch([...flags, `--allow-commands=${isAllowed}`]);
-    await lab.printed(/^Replaced .*scope.*data_dir.*^Commands/ms);
-    const env = { ...process.env, PGSERVICEFILE: `${dir}/pg_service.conf` };
-    const psql = (text: string) =>
-      String(execFileSync('psql', ['service=lab', '-Atc', text], { env }));
-    expect(psql('show work_mem')).toBe('7MB\n');
-    psql('select pg_switch_wal()');
-    await expect.poll(() => psql('select archived_count > 0 from pg_stat_archiver')).toBe('t\n');
-    const hasRun = () => [existsSync(`${ran}-archive`), existsSync(`${ran}-callback`)];
-    await expect.poll(hasRun).toEqual([isAllowed, isAllowed]);
-    expect(existsSync(join(labDir(), 'production'))).toBe(false);
+      );
+      const flags = [...SMALL, `--dir=${dir}`, `--config=${config}`];
+      const lab = launch([...flags, `--allow-commands=${isAllowed}`]);
+      await lab.printed(/^Replaced .*scope.*data_dir.*^Commands/ms);
+      const env = { ...process.env, PGSERVICEFILE: `${dir}/pg_service.conf` };
+      const psql = (text: string) =>
+        String(execFileSync('psql', ['service=lab', '-Atc', text], { env }));
+      expect(psql('show work_mem')).toBe('7MB\n');
+      psql('select pg_switch_wal()');
+      await expect.poll(() => psql('select archived_count > 0 from pg_stat_archiver')).toBe('t\n');
+      const hasRun = () => [existsSync(`${ran}-archive`), existsSync(`${ran}-callback`)];
+      await expect.poll(hasRun).toEqual([isAllowed, isAllowed]);
+      expect(existsSync(join(labDir(), 'production'))).toBe(false);
 
-    const other = launch([...flags, `--allow-commands=${!isAllowed}`]);
-    await other.printed(/this lab uses another --config/);
-  });
+      const other = launch([...flags, `--allow-commands=${!isAllowed}`]);
+      await other.printed(/this lab uses another --config/);
+    },
+  );
 
   it('runs the programs of --patroni and --postgres-bin', async () => {
     const [dir, bin] = [join(openParent(), 'lab'), join(labDir(), 'my programs')];

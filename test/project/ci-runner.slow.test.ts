@@ -80,23 +80,29 @@ it.each([
   ['docs/a.md', ['kit']],
   ['test/kit/helper.ts', ['build', 'leaks', 'kit']],
   ['src/a.ts', ['build', 'leaks', 'kit']],
-])('after a change to %s, the CI runner reruns only the stages that depend on it: %j', async (path, ran) => {
-  sh(`sed -i '/phase c/d; s|a,b:1/2|leaks,kit|' .ci/long && ${COMMIT}`);
-  await run();
-  sh(`mkdir -p "$(dirname ${path})" && touch ${path} && ${COMMIT}`);
-  expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
-});
+])(
+  'after a change to %s, the CI runner reruns only the stages that depend on it: %j',
+  async (path, ran) => {
+    sh(`sed -i '/phase c/d; s|a,b:1/2|leaks,kit|' .ci/long && ${COMMIT}`);
+    await run();
+    sh(`mkdir -p "$(dirname ${path})" && touch ${path} && ${COMMIT}`);
+    expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
+  },
+);
 
 it.each([
   ['step true; together true true', 0],
   ['step fails_early; step true', 1],
   ['together true fails_early true; together true', 1],
   ["together 'A=1 fails_early'", 1],
-])('a CI stage runs to its end, and fails only if a step failed (steps: "%s", exit code: %i)', async (steps, code) => {
-  const B = `set -e; . .ci/steps.sh; fails_early() { false; true; }
+])(
+  'a CI stage runs to its end, and fails only if a step failed (steps: "%s", exit code: %i)',
+  async (steps, code) => {
+    const B = `set -e; . .ci/steps.sh; fails_early() { false; true; }
     ${steps}; echo last >>out/ran; report_steps`;
-  expect(await run(['b'], { B })).toMatchObject({ code, ran: ['build', 'b', 'last'] });
-});
+    expect(await run(['b'], { B })).toMatchObject({ code, ran: ['build', 'b', 'last'] });
+  },
+);
 
 it('the CI runner reruns a stage that failed, even if it had passed before', async () => {
   await run();
@@ -137,14 +143,17 @@ it.each([
   ['an edited file', 'echo second >source', {}],
   ['an untracked file', 'touch new', {}],
   ['a setting of the tests', '', { SEEDS: '1' }],
-])('the CI runner neither reuses nor caches stage results if it finds %s', async (_, change, env) => {
-  await run(['a']);
-  sh(change);
-  const output = expect.stringContaining('No results are reused');
-  expect(await run([], env)).toMatchObject({ code: 0, ran: ALL, output });
-  sh('git checkout -q . && git clean -qf && cp source dist');
-  expect(await run()).toMatchObject({ code: 0, ran: ['b', 'c'] });
-});
+])(
+  'the CI runner neither reuses nor caches stage results if it finds %s',
+  async (_, change, env) => {
+    await run(['a']);
+    sh(change);
+    const output = expect.stringContaining('No results are reused');
+    expect(await run([], env)).toMatchObject({ code: 0, ran: ALL, output });
+    sh('git checkout -q . && git clean -qf && cp source dist');
+    expect(await run()).toMatchObject({ code: 0, ran: ['b', 'c'] });
+  },
+);
 
 it.each([
   ['an edit that is undone', 'sleep 0.1; echo second >source; git checkout source', 'b:1/2'],

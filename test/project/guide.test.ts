@@ -41,6 +41,8 @@ for (const { kind, text: code } of blocksOf(guide)) {
   const source = code.replaceAll(IMPORT, '');
   describe(chapter, () => {
     if (/^(test|clusterTest)\(/m.test(source)) new Function(...names, source)(...values);
-    else it('the code example in this section of docs/testing.md runs without an error', () => new AsyncFunction(...names, source)(...values));
+    else
+      it('the code example in this section of docs/testing.md runs without an error', () =>
+        new AsyncFunction(...names, source)(...values));
   });
 }

@@ -64,35 +64,38 @@ it.each([
   ['a v2 member list', http('GET', '/v2/members')],
   ['a new v2 user', http('PUT', '/v2/auth/users/new', { user: 'new', password: 'gone' })],
   ['a new v2 password', http('PUT', '/v2/auth/users/root', { user: 'root', password: 'gone' })],
-])('the server skips the queued password hash for %s if the client has disconnected', async (what, send) => {
-  const url = await start(what === 'a v2 read');
-  let release = (): void => {};
-  const held = new Promise<void>((resolve) => {
-    release = resolve;
-  });
-  const { hash } = bcrypt;
-  const hashes = vi
-    .spyOn(bcrypt, 'hash')
-    .mockImplementation((...args) => held.then(() => hash(...args)));
-  onTestFinished(() => {
-    release();
-    vi.restoreAllMocks();
-  });
-  const logIn = (): Promise<unknown> => mustPost(url, 'auth/authenticate', ROOT);
-  const running = Array.from({ length: hashThreads() }, logIn);
-  await expect.poll(() => hashes.mock.calls.length).toBe(running.length);
+])(
+  'the server skips the queued password hash for %s if the client has disconnected',
+  async (what, send) => {
+    const url = await start(what === 'a v2 read');
+    let release = (): void => {};
+    const held = new Promise<void>((resolve) => {
+      release = resolve;
+    });
+    const { hash } = bcrypt;
+    const hashes = vi
+      .spyOn(bcrypt, 'hash')
+      .mockImplementation((...args) => held.then(() => hash(...args)));
+    onTestFinished(() => {
+      release();
+      vi.restoreAllMocks();
+    });
+    const logIn = (): Promise<unknown> => mustPost(url, 'auth/authenticate', ROOT);
+    const running = Array.from({ length: hashThreads() }, logIn);
+    await expect.poll(() => hashes.mock.calls.length).toBe(running.length);
 
-  const checks = vi.spyOn(BcryptPasswords.prototype, 'matches');
-  const changes = vi.spyOn(BcryptPasswords.prototype, 'hash');
-  const callers = () => [
-    ...checks.mock.calls.map((args) => args[2]),
-    ...changes.mock.calls.map((args) => args[1]),
-  ];
-  const clients = Array.from({ length: CLIENTS }, () => send(url));
-  await expect.poll(() => callers().length).toBe(CLIENTS);
-  for (const client of clients) client.destroy();
-  await expect.poll(() => callers().every((caller) => caller?.cancelled)).toBe(true);
-  release();
-  await Promise.all([...running, logIn()]);
-  expect(hashes.mock.calls.map(([password]) => String(password))).not.toContain('gone');
-});
+    const checks = vi.spyOn(BcryptPasswords.prototype, 'matches');
+    const changes = vi.spyOn(BcryptPasswords.prototype, 'hash');
+    const callers = () => [
+      ...checks.mock.calls.map((args) => args[2]),
+      ...changes.mock.calls.map((args) => args[1]),
+    ];
+    const clients = Array.from({ length: CLIENTS }, () => send(url));
+    await expect.poll(() => callers().length).toBe(CLIENTS);
+    for (const client of clients) client.destroy();
+    await expect.poll(() => callers().every((caller) => caller?.cancelled)).toBe(true);
+    release();
+    await Promise.all([...running, logIn()]);
+    expect(hashes.mock.calls.map(([password]) => String(password))).not.toContain('gone');
+  },
+);

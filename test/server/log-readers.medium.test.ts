@@ -74,16 +74,19 @@ it('server log lines and audit log lines stay intact when both go to one pipe', 
   expect(fifo.records().some(({ msg }) => msg === 'notifying init daemon')).toBe(true);
 });
 
-it.each(['socket', 'file'])('a member writes its audit log to /dev/stdout when stdout is a %s', async (kind) => {
-  const path = temporary('output');
-  const output = kind === 'file' ? openSync(path, 'w') : 'pipe';
-  const { child } = await start(output, ['--ext-audit-log-path=/dev/stdout']);
-  let text = '';
-  if (kind === 'socket')
-    must(child.stdout, 'a socket').on('data', (chunk) => {
-      text += chunk;
-    });
-  const read = () => (kind === 'file' ? readFileSync(path, 'utf8') : text);
-  await expect.poll(read).toContain(`"request":{"key":"${btoa('ready')}"}`);
-  expect(read()).toContain('"event":"opened"');
-});
+it.each(['socket', 'file'])(
+  'a member writes its audit log to /dev/stdout when stdout is a %s',
+  async (kind) => {
+    const path = temporary('output');
+    const output = kind === 'file' ? openSync(path, 'w') : 'pipe';
+    const { child } = await start(output, ['--ext-audit-log-path=/dev/stdout']);
+    let text = '';
+    if (kind === 'socket')
+      must(child.stdout, 'a socket').on('data', (chunk) => {
+        text += chunk;
+      });
+    const read = () => (kind === 'file' ? readFileSync(path, 'utf8') : text);
+    await expect.poll(read).toContain(`"request":{"key":"${btoa('ready')}"}`);
+    expect(read()).toContain('"event":"opened"');
+  },
+);

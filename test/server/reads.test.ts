@@ -223,14 +223,20 @@ describe('an isolated follower', () => {
     };
   });
 
-  it.each(reads.filter((row) => !row.mayBeStale))('fails a linearizable $method call that reads $way', (row) => {
-    const error = expect.stringMatching(/request timed out|no leader/);
-    expect(outcomes.get(row)).toEqual({ error, text: '' });
-  });
+  it.each(reads.filter((row) => !row.mayBeStale))(
+    'fails a linearizable $method call that reads $way',
+    (row) => {
+      const error = expect.stringMatching(/request timed out|no leader/);
+      expect(outcomes.get(row)).toEqual({ error, text: '' });
+    },
+  );
 
-  it.each(reads.filter((row) => row.mayBeStale))('serves a $method call that reads $way, because it allows stale data', (row) => {
-    expect(outcomes.get(row)).toMatchObject({ error: '' });
-  });
+  it.each(reads.filter((row) => row.mayBeStale))(
+    'serves a $method call that reads $way, because it allows stale data',
+    (row) => {
+      expect(outcomes.get(row)).toMatchObject({ error: '' });
+    },
+  );
 
   it.each(others)('returns no key from $method', (row) => {
     expect(outcomes.get(row)?.text).not.toContain('secret');

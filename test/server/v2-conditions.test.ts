@@ -10,19 +10,23 @@ it.each([
   { method: 'PUT', condition: 'prevValue', field: 'value', action: 'compareAndSwap' },
   { method: 'DELETE', condition: 'prevIndex', field: 'modifiedIndex', action: 'compareAndDelete' },
   { method: 'DELETE', condition: 'prevValue', field: 'value', action: 'compareAndDelete' },
-])("a v2 $method with $condition succeeds only if it matches the key's latest write", async (row) => {
-  await using etcd = await startEtcd({ enableV2: true, time: 'manual' });
-  const send = async (line: string) => JSON.parse((await v2(etcd.clientUrls[0] ?? '', line)).text);
-  const writeIf = (seen: Record<string, unknown>) =>
-    send(`${row.method} /keys/sync?value=c&${row.condition}=${seen[row.field]}`);
-  const { node: created } = await send('PUT /keys/sync?value=a');
-  // Unlike a plain PUT, an update keeps the key's created index.
-  const { node: updated } = await send('PUT /keys/sync?value=b&prevExist=true');
+])(
+  "a v2 $method with $condition succeeds only if it matches the key's latest write",
+  async (row) => {
+    await using etcd = await startEtcd({ enableV2: true, time: 'manual' });
+    const send = async (line: string) =>
+      JSON.parse((await v2(etcd.clientUrls[0] ?? '', line)).text);
+    const writeIf = (seen: Record<string, unknown>) =>
+      send(`${row.method} /keys/sync?value=c&${row.condition}=${seen[row.field]}`);
+    const { node: created } = await send('PUT /keys/sync?value=a');
+    // Unlike a plain PUT, an update keeps the key's created index.
+    const { node: updated } = await send('PUT /keys/sync?value=b&prevExist=true');
 
-  expect(await writeIf(created)).toMatchObject({ errorCode: COMPARE_FAILED });
-  expect(await writeIf(updated)).toMatchObject({ action: row.action, prevNode: updated });
-  expect(await writeIf(updated)).toHaveProperty('errorCode');
-});
+    expect(await writeIf(created)).toMatchObject({ errorCode: COMPARE_FAILED });
+    expect(await writeIf(updated)).toMatchObject({ action: row.action, prevNode: updated });
+    expect(await writeIf(updated)).toHaveProperty('errorCode');
+  },
+);
 
 it('the v2 API refuses a malformed condition or TTL instead of writing without it', async () => {
   await using etcd = await startEtcd({ enableV2: true, time: 'manual' });

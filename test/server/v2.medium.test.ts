@@ -230,33 +230,36 @@ it.each([
   ['PUT /keys/late?value=v&ttl=60', undefined, 'GET /keys/late'],
   ['PUT /auth/roles/late', { role: 'late' }, 'GET /auth/roles/late'],
   ['POST /members', { peerURLs: ['http://127.0.0.1:1'] }, 'GET /members'],
-])('the v2 request %s is dropped if its client disconnects while it waits for a leader', async (line, body, read) => {
-  async function hasEffect(isAbandoned: boolean): Promise<boolean> {
-    await using cluster = await startCluster(3, { ...V2, strictReconfigCheck: false });
-    const leader = await cluster.leader();
-    const [cut = '', other = ''] = cluster.names.filter((name) => name !== leader.name);
-    const follower = cluster.member(cut);
-    await send(follower, 'PUT /keys/first?value=v');
-    const before = (await send(leader, read)).text;
-    cluster.partition([cut], [leader.name, other]);
-    await cluster.advance('3s');
-    const agent = new Agent();
-    const response = send(follower, line, { body, agent }).catch(() => null);
-    // Each of these round trips begins after the step before it, and so lets the member see that.
-    const roundTrip = () => send(follower, 'GET /keys/first');
-    for (const _ of [1, 2]) await roundTrip();
-    if (isAbandoned) agent.destroy();
-    await roundTrip();
-    await cluster.advance('1s');
-    cluster.heal();
-    await cluster.advance('3s');
-    await response;
-    await send(follower, 'GET /keys/first?quorum=true');
-    const after = await send(leader, read);
-    return after.status === 200 && after.text !== before;
-  }
-  expect([await hasEffect(false), await hasEffect(true)]).toEqual([true, false]);
-});
+])(
+  'the v2 request %s is dropped if its client disconnects while it waits for a leader',
+  async (line, body, read) => {
+    async function hasEffect(isAbandoned: boolean): Promise<boolean> {
+      await using cluster = await startCluster(3, { ...V2, strictReconfigCheck: false });
+      const leader = await cluster.leader();
+      const [cut = '', other = ''] = cluster.names.filter((name) => name !== leader.name);
+      const follower = cluster.member(cut);
+      await send(follower, 'PUT /keys/first?value=v');
+      const before = (await send(leader, read)).text;
+      cluster.partition([cut], [leader.name, other]);
+      await cluster.advance('3s');
+      const agent = new Agent();
+      const response = send(follower, line, { body, agent }).catch(() => null);
+      // Each of these round trips begins after the step before it, and so lets the member see that.
+      const roundTrip = () => send(follower, 'GET /keys/first');
+      for (const _ of [1, 2]) await roundTrip();
+      if (isAbandoned) agent.destroy();
+      await roundTrip();
+      await cluster.advance('1s');
+      cluster.heal();
+      await cluster.advance('3s');
+      await response;
+      await send(follower, 'GET /keys/first?quorum=true');
+      const after = await send(leader, read);
+      return after.status === 200 && after.text !== before;
+    }
+    expect([await hasEffect(false), await hasEffect(true)]).toEqual([true, false]);
+  },
+);
 
 it('a v2 write succeeds if the client half-closes the connection right after sending it', async () => {
   await using etcd = await startEtcd(V2);

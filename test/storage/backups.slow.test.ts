@@ -137,17 +137,20 @@ async function startOnSmallDisk(size: string, dataDir: string) {
   return { program, client, mounted: `/proc/${program.pid}/root${backups}` };
 }
 
-it.runIf(canMount)('a backup fails if its directory is full, and the member keeps running', async () => {
-  const { program, client, mounted } = await startOnSmallDisk('512k', data);
-  await program.saw('saved backup');
-  await client.put('large', randomBytes(MIB));
-  await program.saw('ENOSPC');
-  await client.put('small', 'still written');
-  const [name = '', ...more] = namesIn(mounted, '.db');
-  expect(more).toEqual([]);
-  expectIntact(join(mounted, name));
-  await expect.poll(() => namesIn(mounted, '.part')).toEqual([]);
-});
+it.runIf(canMount)(
+  'a backup fails if its directory is full, and the member keeps running',
+  async () => {
+    const { program, client, mounted } = await startOnSmallDisk('512k', data);
+    await program.saw('saved backup');
+    await client.put('large', randomBytes(MIB));
+    await program.saw('ENOSPC');
+    await client.put('small', 'still written');
+    const [name = '', ...more] = namesIn(mounted, '.db');
+    expect(more).toEqual([]);
+    expectIntact(join(mounted, name));
+    await expect.poll(() => namesIn(mounted, '.part')).toEqual([]);
+  },
+);
 
 it.runIf(canMount)("backups do not fill the file system that holds the member's data", async () => {
   const { program, client, mounted } = await startOnSmallDisk('250m', join(backups, 'data'));

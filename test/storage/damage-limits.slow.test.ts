@@ -78,23 +78,26 @@ describe('a single member that has nothing to repair from', () => {
   it.each([
     ['an overwritten', 0],
     ['a current', 1],
-  ])('corrects one flipped bit in %s value in a LevelDB table, and refuses to start with two', async (_, which) => {
-    const [node] = (await newNodes(1)) as [Node];
-    const values = [text('old', 80), text('live', 80)];
-    await restore([node], async (client) => {
-      for (const value of values) await client.put('a', value);
-    });
-    const value = values[which] ?? '';
-    expect(flipBit(node.db, value.slice(20, 44))).toMatch(/\.ldb$/);
-    await node.start();
-    expect(node.lines.join()).toContain('rebuilt the backend; the damaged one can be deleted');
-    const read = (revision: number) => node.etcd.client.get('a', { revision });
-    expect([await read(2), await read(3)]).toEqual(values);
-    await node.etcd.close();
+  ])(
+    'corrects one flipped bit in %s value in a LevelDB table, and refuses to start with two',
+    async (_, which) => {
+      const [node] = (await newNodes(1)) as [Node];
+      const values = [text('old', 80), text('live', 80)];
+      await restore([node], async (client) => {
+        for (const value of values) await client.put('a', value);
+      });
+      const value = values[which] ?? '';
+      expect(flipBit(node.db, value.slice(20, 44))).toMatch(/\.ldb$/);
+      await node.start();
+      expect(node.lines.join()).toContain('rebuilt the backend; the damaged one can be deleted');
+      const read = (revision: number) => node.etcd.client.get('a', { revision });
+      expect([await read(2), await read(3)]).toEqual(values);
+      await node.etcd.close();
 
-    damage(node, value);
-    await expect(node.start()).rejects.toThrow('etcdutl salvage');
-  });
+      damage(node, value);
+      await expect(node.start()).rejects.toThrow('etcdutl salvage');
+    },
+  );
 
   it('keeps track of a second damaged value that it finds while the first is unrepaired', async () => {
     const node = await restored();
@@ -161,15 +164,18 @@ it.each([
   ['put', { key: 'Yg==', prev_kv: true }, ''],
   ['deleterange', { key: 'Yg==', prev_kv: true }, null],
   ['txn', { success: [{ request_range: { key: 'Yg==' } }, { request_put: { key: 'Yg==' } }] }, ''],
-])('a %s whose response needs a damaged value takes effect, but returns a storage error', async (call, body, after) => {
-  const [node] = (await newNodes(1)) as [Node];
-  await restore([node], (client) => client.put('b', text('b', 4000)));
-  damage(node, text('b', 4000));
-  await node.start();
-  const response = await post(node, `kv/${call}`, body);
-  expect(await response.text()).toContain(etcdErrors.storageDamaged.message);
-  expect((await node.etcd.client.get('b')) ?? null).toBe(after);
-});
+])(
+  'a %s whose response needs a damaged value takes effect, but returns a storage error',
+  async (call, body, after) => {
+    const [node] = (await newNodes(1)) as [Node];
+    await restore([node], (client) => client.put('b', text('b', 4000)));
+    damage(node, text('b', 4000));
+    await node.start();
+    const response = await post(node, `kv/${call}`, body);
+    expect(await response.text()).toContain(etcdErrors.storageDamaged.message);
+    expect((await node.etcd.client.get('b')) ?? null).toBe(after);
+  },
+);
 
 describe('three members', { timeout: 120_000 }, () => {
   async function restored(): Promise<Node[]> {

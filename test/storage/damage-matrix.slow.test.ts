@@ -76,40 +76,50 @@ async function outcomeOf(dataDir: string, expected: unknown[], label: string) {
   return results.some(({ status }) => status === 'rejected') ? 'refused a read' : 'right';
 }
 
-describe.each(['a complete WAL', 'a WAL that begins at a snapshot'])('a member with %s serves no wrong data', (member) => {
-  describe.each(Object.entries(KINDS))('after damage to a file (%s)', (_, kind) => {
-    it.each(Object.entries(DAMAGES))('of the kind: %s', { timeout: 60_000 * SEEDS }, async (_, damage) => {
-      const { files, expected } = members.get(member) as Awaited<ReturnType<typeof live>>;
-      const candidates = [...files].filter(([name, { length }]) => kind.test(name) && length > 0);
-      const drawn = new Set<string>();
-      for (let seed = SEED; seed < SEED + SEEDS; seed++) {
-        const random = seededRandom(seed);
-        const [name, content] = pick(candidates, random);
-        const image = new Map(files);
-        const damaged = damage(content, random, staleCopies(earlier, name, content, kind));
-        const id =
-          name +
-          createHash('sha1')
-            .update(damaged ?? '')
-            .digest('hex');
-        if (drawn.has(id)) continue;
-        drawn.add(id);
-        if (damaged === null) image.delete(name);
-        else image.set(name, damaged);
-        const dataDir = join(work, 'damaged');
-        await rm(dataDir, { recursive: true, force: true });
-        writeImage(dataDir, image);
-        const label = `seed ${seed}, ${name}`;
-        const outcome = await outcomeOf(dataDir, expected, label);
-        outcomes[outcome]++;
-        if (outcome !== 'refused to start') continue;
-        expect(member === 'a complete WAL' && kind !== KINDS.WAL, `${label}: not repaired`).toBe(
-          false,
-        );
-        // Nothing was deleted: with that one file put back, all data is there.
-        writeImage(dataDir, new Map([[name, content]]));
-        expect(await outcomeOf(dataDir, expected, label), label).toBe('right');
-      }
+describe.each(['a complete WAL', 'a WAL that begins at a snapshot'])(
+  'a member with %s serves no wrong data',
+  (member) => {
+    describe.each(Object.entries(KINDS))('after damage to a file (%s)', (_, kind) => {
+      it.each(Object.entries(DAMAGES))(
+        'of the kind: %s',
+        { timeout: 60_000 * SEEDS },
+        async (_, damage) => {
+          const { files, expected } = members.get(member) as Awaited<ReturnType<typeof live>>;
+          const candidates = [...files].filter(
+            ([name, { length }]) => kind.test(name) && length > 0,
+          );
+          const drawn = new Set<string>();
+          for (let seed = SEED; seed < SEED + SEEDS; seed++) {
+            const random = seededRandom(seed);
+            const [name, content] = pick(candidates, random);
+            const image = new Map(files);
+            const damaged = damage(content, random, staleCopies(earlier, name, content, kind));
+            const id =
+              name +
+              createHash('sha1')
+                .update(damaged ?? '')
+                .digest('hex');
+            if (drawn.has(id)) continue;
+            drawn.add(id);
+            if (damaged === null) image.delete(name);
+            else image.set(name, damaged);
+            const dataDir = join(work, 'damaged');
+            await rm(dataDir, { recursive: true, force: true });
+            writeImage(dataDir, image);
+            const label = `seed ${seed}, ${name}`;
+            const outcome = await outcomeOf(dataDir, expected, label);
+            outcomes[outcome]++;
+            if (outcome !== 'refused to start') continue;
+            expect(
+              member === 'a complete WAL' && kind !== KINDS.WAL,
+              `${label}: not repaired`,
+            ).toBe(false);
+            // Nothing was deleted: with that one file put back, all data is there.
+            writeImage(dataDir, new Map([[name, content]]));
+            expect(await outcomeOf(dataDir, expected, label), label).toBe('right');
+          }
+        },
+      );
     });
-  });
-});
+  },
+);

@@ -77,19 +77,22 @@ describe('at startup', () => {
     await expectRefusal(file);
   });
 
-  it.each(['FORMAT', '1/CURRENT', '1/large/1'])('the engine refuses to open, and deletes no data, if the file %s is missing', async (name) => {
-    const engine = await open();
-    await (await engine.beginReplacement()).commit(() => {});
-    await engine.write([put('k', 5000)]);
-    await engine.close();
-    const names = (await readdir(path, { recursive: true })).map((one) => one.toLowerCase());
-    expect(new Set(names).size, 'names that differ by more than case').toBe(names.length);
-    const file = join(path, name);
-    await rename(file, `${path}.kept`);
-    await expect(open()).rejects.toMatchObject({ ...CORRUPT, path: file });
-    await rename(`${path}.kept`, file);
-    expect(await (await open()).scan(ALL)).toEqual([put('k', 5000)]);
-  });
+  it.each(['FORMAT', '1/CURRENT', '1/large/1'])(
+    'the engine refuses to open, and deletes no data, if the file %s is missing',
+    async (name) => {
+      const engine = await open();
+      await (await engine.beginReplacement()).commit(() => {});
+      await engine.write([put('k', 5000)]);
+      await engine.close();
+      const names = (await readdir(path, { recursive: true })).map((one) => one.toLowerCase());
+      expect(new Set(names).size, 'names that differ by more than case').toBe(names.length);
+      const file = join(path, name);
+      await rename(file, `${path}.kept`);
+      await expect(open()).rejects.toMatchObject({ ...CORRUPT, path: file });
+      await rename(`${path}.kept`, file);
+      expect(await (await open()).scan(ALL)).toEqual([put('k', 5000)]);
+    },
+  );
 
   it('the engine refuses a newer storage format with an error that names the format number', async () => {
     await write([put('k', 5)]);

@@ -63,14 +63,18 @@ it.each([
   ['a large value', 'large', /replaced damaged values/],
   ['a small one, in a range that it has compacted', 'small', /1 rows from peers.*can be deleted/],
   ['a value that is only in its own WAL', 'late', /hash of the whole backend.*can be deleted/],
-] as const)('a leader repairs damage once a follower returns (damaged: %s)', { timeout: 90_000 }, async (_, key, line) => {
-  const { leader, follower, third } = await withoutQuorum();
-  await silence(third);
-  damage(leader, VALUES[key]);
-  await follower.start(OPTIONS);
-  for (const node of [follower, leader]) await expectValues(node.etcd.client);
-  expect(leader.lines.join()).toMatch(line);
-});
+] as const)(
+  'a leader repairs damage once a follower returns (damaged: %s)',
+  { timeout: 90_000 },
+  async (_, key, line) => {
+    const { leader, follower, third } = await withoutQuorum();
+    await silence(third);
+    damage(leader, VALUES[key]);
+    await follower.start(OPTIONS);
+    for (const node of [follower, leader]) await expectValues(node.etcd.client);
+    expect(leader.lines.join()).toMatch(line);
+  },
+);
 
 it('a leader that is still starting repairs a damaged value', { timeout: 90_000 }, async () => {
   const { leader, follower } = await withoutQuorum();

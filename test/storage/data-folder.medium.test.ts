@@ -23,7 +23,9 @@ async function modeOf(path: string): Promise<string> {
   return ((await stat(path)).mode & 0o777).toString(8);
 }
 
-it('the server creates a data directory that only its owner can access, and logs no warning', async ({ skip }) => {
+it('the server creates a data directory that only its owner can access, and logs no warning', async ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   const program = server.spawn();
   await program.saw(READY);
@@ -33,7 +35,9 @@ it('the server creates a data directory that only its owner can access, and logs
   expect(program.messages).not.toContain('check file permission');
 });
 
-it("the server keeps an existing data directory's permissions, and warns unless they are 0700", async ({ skip }) => {
+it("the server keeps an existing data directory's permissions, and warns unless they are 0700", async ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   await mkdir(data);
   await chmod(data, 0o1755);

@@ -27,17 +27,20 @@ diskSuite('disk that is not synced', async () => {
   return { disk: unsyncedDisk, dir };
 });
 
-test.runIf(process.platform === 'linux')('sync() reaches the device on systemDisk, and does nothing on unsyncedDisk', async () => {
-  // A device that refuses to be synced.
-  const synced = await systemDisk.open('/dev/null', 'write');
-  expect(() => synced.syncNow()).toThrow('EINVAL');
-  await expect(synced.sync()).rejects.toThrow('EINVAL');
-  await synced.close();
-  const unsynced = await unsyncedDisk.open('/dev/null', 'write');
-  unsynced.syncNow();
-  await unsynced.sync();
-  await unsynced.close();
-});
+test.runIf(process.platform === 'linux')(
+  'sync() reaches the device on systemDisk, and does nothing on unsyncedDisk',
+  async () => {
+    // A device that refuses to be synced.
+    const synced = await systemDisk.open('/dev/null', 'write');
+    expect(() => synced.syncNow()).toThrow('EINVAL');
+    await expect(synced.sync()).rejects.toThrow('EINVAL');
+    await synced.close();
+    const unsynced = await unsyncedDisk.open('/dev/null', 'write');
+    unsynced.syncNow();
+    await unsynced.sync();
+    await unsynced.close();
+  },
+);
 
 diskSuite('disk in memory', async () => {
   const disk = new MemoryDisk();

@@ -10,7 +10,9 @@ const CLIENTS = Number(process.env['CLIENTS'] ?? 6);
 const SEED = Number(process.env['SEED'] ?? 1);
 const CYCLE_MS_MAX = 20_000;
 
-it(`a member loses no acknowledged write in ${KILLS} kills under load`, { timeout: KILLS * CYCLE_MS_MAX }, async () => {
+it(`a member loses no acknowledged write in ${KILLS} kills under load`, {
+  timeout: KILLS * CYCLE_MS_MAX,
+}, async () => {
   console.log(`seed ${SEED}`);
   const options = { command: nodeCommand(), kills: KILLS, clients: CLIENTS, seed: SEED };
   const report = await runKills(options);

@@ -7,12 +7,15 @@ import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import { MUTATIONS } from './mutations.ts';
 
-it.each(Object.entries(MUTATIONS))('a test catches the planted bug that %s', async (_, mutation) => {
-  const args = [join(import.meta.dirname, 'run-mutation.mjs'), JSON.stringify(mutation)];
-  const options = { cwd: join(import.meta.dirname, '../..'), timeout: 240_000 };
-  const { stdout } = await promisify(execFile)(process.execPath, args, options);
-  expect(JSON.parse(stdout)).toEqual({
-    isPlanted: true,
-    failures: [expect.stringContaining(mutation.failure)],
-  });
-});
+it.each(Object.entries(MUTATIONS))(
+  'a test catches the planted bug that %s',
+  async (_, mutation) => {
+    const args = [join(import.meta.dirname, 'run-mutation.mjs'), JSON.stringify(mutation)];
+    const options = { cwd: join(import.meta.dirname, '../..'), timeout: 240_000 };
+    const { stdout } = await promisify(execFile)(process.execPath, args, options);
+    expect(JSON.parse(stdout)).toEqual({
+      isPlanted: true,
+      failures: [expect.stringContaining(mutation.failure)],
+    });
+  },
+);

@@ -64,11 +64,14 @@ const CURES: Record<string, Change> = {
 };
 
 describe.each(Object.entries(READS))('a %s of an outdated read view', (_, read) => {
-  it.each(Object.entries(CURES))('raises no damage report for a damaged value that has since been %s', async (_, cure) => {
-    await damage(first);
-    await expect(read(cure)).rejects.toMatchObject({ ...CORRUPT, path: file });
-    expect(onDamage).not.toHaveBeenCalled();
-  });
+  it.each(Object.entries(CURES))(
+    'raises no damage report for a damaged value that has since been %s',
+    async (_, cure) => {
+      await damage(first);
+      await expect(read(cure)).rejects.toMatchObject({ ...CORRUPT, path: file });
+      expect(onDamage).not.toHaveBeenCalled();
+    },
+  );
 
   it('reports a damaged current value even if another value in its file has been repaired', async () => {
     await damage(first);

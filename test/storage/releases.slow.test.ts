@@ -22,13 +22,16 @@ async function expectRefusal(dataDir: string, release: string) {
   expect((await (await spawnMember(dataDir, release)).program.end()).code).not.toBe(0);
 }
 
-it.each(WITH_DATA)('a member serves the same data from a data directory written by release %s', async (commit) => {
-  const { dataDir, digest } = await recordedData(commit);
-  const { client, program, stop } = await startMember(dataDir);
-  expect(await digestOf(client)).toBe(digest);
-  await stop();
-  expect(program.log).not.toMatch(/corrupt in|damaged|rebuil/);
-});
+it.each(WITH_DATA)(
+  'a member serves the same data from a data directory written by release %s',
+  async (commit) => {
+    const { dataDir, digest } = await recordedData(commit);
+    const { client, program, stop } = await startMember(dataDir);
+    expect(await digestOf(client)).toBe(digest);
+    await stop();
+    expect(program.log).not.toMatch(/corrupt in|damaged|rebuil/);
+  },
+);
 
 it.each([
   ['bc62f5b', 'SIGTERM', false],
@@ -134,14 +137,18 @@ it(
   },
 );
 
-it('releases with an older storage format refuse a current data directory and leave its data intact', OLD_BUILD, async () => {
-  const dataDir = await scratch(onTestFinished);
-  const { client, stop } = await startMember(dataDir, PROJECT);
-  await fill(client, 0);
-  const expected = await readAll(client);
-  await stop();
-  for (const commit of ['bc62f5b', '50064bc']) {
-    await expectRefusal(dataDir, await builtRelease(commit));
-  }
-  await expectWhole(dataDir, expected);
-});
+it(
+  'releases with an older storage format refuse a current data directory and leave its data intact',
+  OLD_BUILD,
+  async () => {
+    const dataDir = await scratch(onTestFinished);
+    const { client, stop } = await startMember(dataDir, PROJECT);
+    await fill(client, 0);
+    const expected = await readAll(client);
+    await stop();
+    for (const commit of ['bc62f5b', '50064bc']) {
+      await expectRefusal(dataDir, await builtRelease(commit));
+    }
+    await expectWhole(dataDir, expected);
+  },
+);

@@ -23,16 +23,19 @@ it.each([
   ['none', ['hidden', 'plain']],
   [ALONE, ['alone', 'hidden']],
   [LONG, ['both', 'hidden']],
-])('a test run with CI_TAG="%s" fails and names the tests that it should not have skipped: %j', async (CI_TAG, names) => {
-  const cwd = await scratch(onTestFinished);
-  for (const [name, text] of Object.entries(FILES)) writeFileSync(join(cwd, name), text);
-  const env = { PATH: process.env['PATH'], CI_TAG };
-  const { status, stderr } = spawnSync(VITEST, ['run'], {
-    cwd,
-    env,
-    encoding: 'utf8',
-    timeout: 120_000,
-  });
-  expect(stderr.match(/(?<=^FAIL \(skipped\) .* > )\w+/gm)?.sort(), stderr).toEqual(names);
-  expect(status).toBe(1);
-});
+])(
+  'a test run with CI_TAG="%s" fails and names the tests that it should not have skipped: %j',
+  async (CI_TAG, names) => {
+    const cwd = await scratch(onTestFinished);
+    for (const [name, text] of Object.entries(FILES)) writeFileSync(join(cwd, name), text);
+    const env = { PATH: process.env['PATH'], CI_TAG };
+    const { status, stderr } = spawnSync(VITEST, ['run'], {
+      cwd,
+      env,
+      encoding: 'utf8',
+      timeout: 120_000,
+    });
+    expect(stderr.match(/(?<=^FAIL \(skipped\) .* > )\w+/gm)?.sort(), stderr).toEqual(names);
+    expect(status).toBe(1);
+  },
+);

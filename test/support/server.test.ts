@@ -32,11 +32,14 @@ it('closing a test cluster throws if a member logged an unexpected error, and cl
   );
 });
 
-it.runIf(process.platform === 'linux')('withCluster() rejects if a member logs an unexpected error', async () => {
-  const program = { label: 'planted', command: PLANTED, version: '' };
-  const run = withCluster({ ctl: '' }, (cluster) => cluster.bootstrap([program]));
-  await expect(run).rejects.toThrow(FAILURE);
-});
+it.runIf(process.platform === 'linux')(
+  'withCluster() rejects if a member logs an unexpected error',
+  async () => {
+    const program = { label: 'planted', command: PLANTED, version: '' };
+    const run = withCluster({ ctl: '' }, (cluster) => cluster.bootstrap([program]));
+    await expect(run).rejects.toThrow(FAILURE);
+  },
+);
 
 it.each([
   ['in the console format', "console.error('error\\tunexpected error\\tplanted')"],

@@ -32,7 +32,9 @@ async function expectShown(page: Page, state: RegExp, tolerance: string, unreach
     .toEqual([expect.stringMatching(state), tolerance, unreachable]);
 }
 
-it("the web UI updates the cluster's health after crashes, a restart and a partition", { timeout: 120_000 }, async () => {
+it("the web UI updates the cluster's health after crashes, a restart and a partition", {
+  timeout: 120_000,
+}, async () => {
   await using cluster = await built.startCluster(3, { extUi: true, behaveAs: '3.7' });
   const page = await open(cluster.member('m1').clientUrls[0]);
   await expectShown(page, /healthy/, '1 failure is tolerated.', []);

@@ -101,25 +101,28 @@ it.each([
   { arriving: 0, waitMs: 0 },
   { arriving: 3, waitMs: 3 },
   { arriving: 1000, waitMs: limits.acceptMsMax },
-])('the fair queue delays queued work by $waitMs ms to accept $arriving new connections', ({ arriving, waitMs }) => {
-  let nowMs = 0;
-  const deferred: (() => void)[] = [];
-  const queue = new FairQueue({ monotonic: () => nowMs, defer: (fn) => deferred.push(fn) });
-  // The second round shows that the allowance is renewed.
-  for (let round = 0; round < 2; round++) {
-    let ranMs: number | undefined;
-    queue.wait(queue.createFlow(), () => {
-      ranMs = nowMs;
-    });
-    nowMs += limits.receiveMsPerTurn;
-    const spentMs = nowMs;
-    for (; ranMs === undefined && deferred.length > 0; nowMs++) {
-      if (nowMs - spentMs < arriving) queue.noteAccepted();
-      deferred.shift()?.();
+])(
+  'the fair queue delays queued work by $waitMs ms to accept $arriving new connections',
+  ({ arriving, waitMs }) => {
+    let nowMs = 0;
+    const deferred: (() => void)[] = [];
+    const queue = new FairQueue({ monotonic: () => nowMs, defer: (fn) => deferred.push(fn) });
+    // The second round shows that the allowance is renewed.
+    for (let round = 0; round < 2; round++) {
+      let ranMs: number | undefined;
+      queue.wait(queue.createFlow(), () => {
+        ranMs = nowMs;
+      });
+      nowMs += limits.receiveMsPerTurn;
+      const spentMs = nowMs;
+      for (; ranMs === undefined && deferred.length > 0; nowMs++) {
+        if (nowMs - spentMs < arriving) queue.noteAccepted();
+        deferred.shift()?.();
+      }
+      expect(ranMs).toBe(spentMs + waitMs);
     }
-    expect(ranMs).toBe(spentMs + waitMs);
-  }
-});
+  },
+);
 
 it('the fair queue does not delay work for a new connection while time budget remains', () => {
   const deferred: (() => void)[] = [];

@@ -76,11 +76,14 @@ function valuesOf(count: number, bytes: number): Record<string, string> {
 it.each([
   [{}, { ...valuesOf(150, 20_000), largest: 'x'.repeat(1_572_830) }],
   [{ maxTxnOps: 10, maxRequestBytes: 3000 }, valuesOf(50, 1000)],
-])('import splits its keys into transactions that fit a server with the options %j', async (options, values) => {
-  await using etcd = await startEtcd(options);
-  expect(await run(etcd, 'import', saved(JSON.stringify(values)))).toMatchObject({ code: 0 });
-  expect(await etcd.dump()).toEqual(values);
-});
+])(
+  'import splits its keys into transactions that fit a server with the options %j',
+  async (options, values) => {
+    await using etcd = await startEtcd(options);
+    expect(await run(etcd, 'import', saved(JSON.stringify(values)))).toMatchObject({ code: 0 });
+    expect(await etcd.dump()).toEqual(values);
+  },
+);
 
 it.each([
   ['the value of last must be text', 3, 1],

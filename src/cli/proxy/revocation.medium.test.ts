@@ -99,11 +99,14 @@ describe.each(LISTENERS)('the %s port', (listener) => {
       'leaf, sub-CA, root, revoked': [deep, team, root, revoked],
       'good leaf, its CA, root, revoked': [good, sound, root, revoked],
     }),
-  )('refuses a client whose certificate chain includes a revoked CA (chain: %s)', async (_, chain) => {
-    expect(await serves(...chain)).toBe(false);
-    writeFileSync(crlFile, root.revoke([]));
-    expect(await serves(...chain)).toBe(true);
-  });
+  )(
+    'refuses a client whose certificate chain includes a revoked CA (chain: %s)',
+    async (_, chain) => {
+      expect(await serves(...chain)).toBe(false);
+      writeFileSync(crlFile, root.revoke([]));
+      expect(await serves(...chain)).toBe(true);
+    },
+  );
 
   it('refuses a client with a revoked root CA only if the client sends that root in its chain', async () => {
     writeFileSync(crlFile, root.revoke([rootSerial]));

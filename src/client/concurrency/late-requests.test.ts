@@ -57,26 +57,29 @@ async function setUp() {
 }
 
 describe('a delayed request to join a lock or election queue', () => {
-  it.each(['lock', 'tryLock', 'campaign'] as const)('has its key deleted if it arrives after %s() and release()', async (method) => {
-    const { etcd, client, lease, holdNext, deliver } = await setUp();
-    const inner = client.namespace('n/');
-    holdNext('Txn');
-    const hold = await (method === 'campaign'
-      ? inner.campaign('job', 'a', { lease })
-      : inner[method]('job', { lease }));
-    await hold?.release();
-    const events = etcd.client.watch(ALL);
-    await events.ready();
-    await deliver();
-    expect([await events.next(), await events.next()]).toMatchObject([
-      { value: { type: 'put' } },
-      { value: { type: 'delete' } },
-    ]);
-    // The attempt is accounted for, so the key is no longer watched.
-    await events.close();
-    const metrics = async () => (await fetch(`${etcd.clientUrls[0]}/metrics`)).text();
-    await expect.poll(metrics).toMatch(/^etcd_debugging_mvcc_watcher_total 0$/m);
-  });
+  it.each(['lock', 'tryLock', 'campaign'] as const)(
+    'has its key deleted if it arrives after %s() and release()',
+    async (method) => {
+      const { etcd, client, lease, holdNext, deliver } = await setUp();
+      const inner = client.namespace('n/');
+      holdNext('Txn');
+      const hold = await (method === 'campaign'
+        ? inner.campaign('job', 'a', { lease })
+        : inner[method]('job', { lease }));
+      await hold?.release();
+      const events = etcd.client.watch(ALL);
+      await events.ready();
+      await deliver();
+      expect([await events.next(), await events.next()]).toMatchObject([
+        { value: { type: 'put' } },
+        { value: { type: 'delete' } },
+      ]);
+      // The attempt is accounted for, so the key is no longer watched.
+      await events.close();
+      const metrics = async () => (await fetch(`${etcd.clientUrls[0]}/metrics`)).text();
+      await expect.poll(metrics).toMatch(/^etcd_debugging_mvcc_watcher_total 0$/m);
+    },
+  );
 
   it('leaves no key after its caller aborted, even with several late attempts', async () => {
     const { client, lease, held, holdNext, deliver } = await setUp();

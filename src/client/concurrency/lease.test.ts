@@ -101,14 +101,11 @@ it.each([
 it.each([
   [6, 6000],
   [60, 10_000],
-])(
-  'disposing of a lease of %i s stops waiting for the revocation after %i ms',
-  async (ttl, ms) => {
-    const { lease, next, wait } = await granted(ttl);
-    const disposal = outcomeOf(lease[Symbol.asyncDispose]());
-    await next('LeaseRevoke', ms - 1);
-    expect(disposal).toStrictEqual({});
-    await wait(1);
-    expect(disposal).toStrictEqual({ value: undefined });
-  },
-);
+])('disposing of a lease of %i s stops waiting for the revocation after %i ms', async (ttl, ms) => {
+  const { lease, next, wait } = await granted(ttl);
+  const disposal = outcomeOf(lease[Symbol.asyncDispose]());
+  await next('LeaseRevoke', ms - 1);
+  expect(disposal).toStrictEqual({});
+  await wait(1);
+  expect(disposal).toStrictEqual({ value: undefined });
+});

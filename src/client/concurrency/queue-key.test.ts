@@ -135,22 +135,25 @@ describe('the holder of a lock or leadership', () => {
   it.each([
     [COMPACTED, 0],
     [DENIED, 250],
-  ])('checks that its key exists after the watch on that key ends with the response %j', async (end, ms) => {
-    const { hold, watch, next } = await holder('own');
-    await watch.send(end);
-    const check = await next('Txn', 20_000);
-    expect(check).toMatchObject({ atMs: ms, requests: [ifCreatedAt(5)], metadata: BACKGROUND });
-    await check.reply({ succeeded: true, ...at(9) });
-    const again = await next('Watch');
-    expect([again.requests, hold.signal.aborted]).toMatchObject([[{ startRevision: 10 }], false]);
-    await again.send(CREATED, end);
-    await (await next('Txn', ms)).reply({ succeeded: false });
-    expect(hold.signal.reason).toMatchObject(LOST);
-    expect(await next('LeaseRevoke', 9999)).toMatchObject({
-      metadata: BACKGROUND,
-      isCancelled: false,
-    });
-  });
+  ])(
+    'checks that its key exists after the watch on that key ends with the response %j',
+    async (end, ms) => {
+      const { hold, watch, next } = await holder('own');
+      await watch.send(end);
+      const check = await next('Txn', 20_000);
+      expect(check).toMatchObject({ atMs: ms, requests: [ifCreatedAt(5)], metadata: BACKGROUND });
+      await check.reply({ succeeded: true, ...at(9) });
+      const again = await next('Watch');
+      expect([again.requests, hold.signal.aborted]).toMatchObject([[{ startRevision: 10 }], false]);
+      await again.send(CREATED, end);
+      await (await next('Txn', ms)).reply({ succeeded: false });
+      expect(hold.signal.reason).toMatchObject(LOST);
+      expect(await next('LeaseRevoke', 9999)).toMatchObject({
+        metadata: BACKGROUND,
+        isCancelled: false,
+      });
+    },
+  );
 
   it('aborts its signal and deletes its key if checking the key fails', async () => {
     const { hold, watch, next } = await holder('shared');

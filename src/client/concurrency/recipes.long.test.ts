@@ -94,7 +94,11 @@ it.each([
       'compaction',
     ],
   ],
-] as const)('the concurrency recipes stay correct in simulations that inject delayed requests %s', { timeout: 1_200_000 }, async (_, faults) => {
-  const workers = [contender, contender, counter, counter];
-  expect(await simulate({ seeds: SEEDS, faults, workers })).toMatchObject({ seeds: SEEDS });
-});
+] as const)(
+  'the concurrency recipes stay correct in simulations that inject delayed requests %s',
+  { timeout: 1_200_000 },
+  async (_, faults) => {
+    const workers = [contender, contender, counter, counter];
+    expect(await simulate({ seeds: SEEDS, faults, workers })).toMatchObject({ seeds: SEEDS });
+  },
+);

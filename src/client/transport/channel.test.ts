@@ -17,9 +17,12 @@ it.each([
   ['myhttps:2379', false, { host: 'myhttps', port: 2379 }, 'myhttps:2379', 'myhttps', false],
   ['unixs:///run/host:12', false, { path: '/run/host:12' }, 'localhost', 'host', true],
   ['unix:a:1.sock', false, { path: 'a:1.sock' }, 'localhost', 'a:1.sock', false],
-])('the endpoint %s is parsed into an address, authority and TLS mode (tls option set: %s)', (url, hasTls, firstHop, authority, host, isSecure) => {
-  expect(addressOf(url, hasTls, {})).toMatchObject({ firstHop, authority, host, isSecure });
-});
+])(
+  'the endpoint %s is parsed into an address, authority and TLS mode (tls option set: %s)',
+  (url, hasTls, firstHop, authority, host, isSecure) => {
+    expect(addressOf(url, hasTls, {})).toMatchObject({ firstHop, authority, host, isSecure });
+  },
+);
 
 it.each([
   ['ECONNRESET', 'connection reset by peer'],

@@ -32,13 +32,20 @@ const FINAL = [
 ];
 
 describe('a write', () => {
-  it.each([...TRANSIENT, ...FINAL])('reports an unknown outcome after the error $message', async (error) => {
-    const { client, next } = scriptedClient(['a:1', 'b:1']);
-    const put = outcomeOf(client.put('k', 'v'));
-    await (await next('Put')).end(error);
-    expect(put.error).toMatchObject({ method: 'KV/Put', isOutcomeUnknown: true, isUnsent: false });
-    expect(client.endpoints).toEqual(['b:1', 'a:1']);
-  });
+  it.each([...TRANSIENT, ...FINAL])(
+    'reports an unknown outcome after the error $message',
+    async (error) => {
+      const { client, next } = scriptedClient(['a:1', 'b:1']);
+      const put = outcomeOf(client.put('k', 'v'));
+      await (await next('Put')).end(error);
+      expect(put.error).toMatchObject({
+        method: 'KV/Put',
+        isOutcomeUnknown: true,
+        isUnsent: false,
+      });
+      expect(client.endpoints).toEqual(['b:1', 'a:1']);
+    },
+  );
 
   it.each([errors.noSpace, errors.invalidAuthToken, status('UNKNOWN')])(
     'reports a definite failure after the error $message',
@@ -122,36 +129,45 @@ describe('a write', () => {
   it.each([
     ['no response message', []],
     ['more than one response message', [{}, {}]],
-  ])('fails with INTERNAL and an unknown outcome if the server sends %s', async (text, responses) => {
-    const { client, next } = scriptedClient();
-    const put = outcomeOf(client.put('k', 'v'));
-    const call = await next('Put');
-    await call.send(...responses);
-    await call.end();
-    expect(put.error).toMatchObject({ code: 'INTERNAL', text, isOutcomeUnknown: true });
-  });
+  ])(
+    'fails with INTERNAL and an unknown outcome if the server sends %s',
+    async (text, responses) => {
+      const { client, next } = scriptedClient();
+      const put = outcomeOf(client.put('k', 'v'));
+      const call = await next('Put');
+      await call.send(...responses);
+      await call.end();
+      expect(put.error).toMatchObject({ code: 'INTERNAL', text, isOutcomeUnknown: true });
+    },
+  );
 
   it.each([
     [EOF, 1],
     [REFUSED, 0],
     [errors.noSpace, 0],
-  ])('calls onUnanswered after an error only if the server may yet apply the write (error: %s)', async (error, count) => {
-    const { connection, next } = scriptedClient();
-    const onUnanswered = vi.fn();
-    outcomeOf(connection.call(unaryMethods.put, {}, { onUnanswered }));
-    await (await next('Put')).end(error);
-    expect(onUnanswered).toHaveBeenCalledTimes(count);
-  });
+  ])(
+    'calls onUnanswered after an error only if the server may yet apply the write (error: %s)',
+    async (error, count) => {
+      const { connection, next } = scriptedClient();
+      const onUnanswered = vi.fn();
+      outcomeOf(connection.call(unaryMethods.put, {}, { onUnanswered }));
+      await (await next('Put')).end(error);
+      expect(onUnanswered).toHaveBeenCalledTimes(count);
+    },
+  );
 });
 
 describe('a read', () => {
-  it.each(TRANSIENT)('is retried after the error $message, even if it is a read-only transaction', async (error) => {
-    const { client, next } = scriptedClient();
-    const read = outcomeOf(client.namespace('n').txn().do(op.get('k')).commit());
-    await (await next('Txn')).end(error);
-    await (await next('Txn', 25)).reply();
-    expect(read.value).toMatchObject({ revision: 5 });
-  });
+  it.each(TRANSIENT)(
+    'is retried after the error $message, even if it is a read-only transaction',
+    async (error) => {
+      const { client, next } = scriptedClient();
+      const read = outcomeOf(client.namespace('n').txn().do(op.get('k')).commit());
+      await (await next('Txn')).end(error);
+      await (await next('Txn', 25)).reply();
+      expect(read.value).toMatchObject({ revision: 5 });
+    },
+  );
 
   it.each(FINAL)('fails without a retry after the error $message', async (error) => {
     const { client, next } = scriptedClient();

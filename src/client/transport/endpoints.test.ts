@@ -54,23 +54,26 @@ describe('an endpoint that does not respond to a call', () => {
     expect([written.value?.revision, openUrls()]).toEqual([5, ['b:1', 'c:1']]);
   });
 
-  it.each(['answers its probe', 'is no worse than the other'])('stays in use if it %s', async (how) => {
-    const { client, calls, next, wait } = scriptedClient(['a:1', 'b:1']);
-    const read = outcomeOf(client.get('k', { timeoutMs: 400 }));
-    const call = await next('Range');
-    for (const atMs of [100, 200]) {
-      const probe = await next('Range', 100);
-      expect(probe).toMatchObject({ url: 'a:1', atMs });
-      if (how === 'answers its probe') await probe.reply();
-      else {
-        await probe.end(EOF);
-        await (await next('Range')).end(EOF);
+  it.each(['answers its probe', 'is no worse than the other'])(
+    'stays in use if it %s',
+    async (how) => {
+      const { client, calls, next, wait } = scriptedClient(['a:1', 'b:1']);
+      const read = outcomeOf(client.get('k', { timeoutMs: 400 }));
+      const call = await next('Range');
+      for (const atMs of [100, 200]) {
+        const probe = await next('Range', 100);
+        expect(probe).toMatchObject({ url: 'a:1', atMs });
+        if (how === 'answers its probe') await probe.reply();
+        else {
+          await probe.end(EOF);
+          await (await next('Range')).end(EOF);
+        }
       }
-    }
-    await call.reply();
-    await wait(5000);
-    expect([read.value, client.endpoints, calls]).toEqual([null, ['a:1', 'b:1'], []]);
-  });
+      await call.reply();
+      await wait(5000);
+      expect([read.value, client.endpoints, calls]).toEqual([null, ['a:1', 'b:1'], []]);
+    },
+  );
 
   it('gets one interval to respond to a health probe before the other endpoints are probed', async () => {
     const { client, calls, next, wait } = scriptedClient(['a:1', 'b:1']);

@@ -47,17 +47,23 @@ async function callWith(dialMs: (n: number) => number, options: ConnectionOption
   return { ...(await result), openChannels: open.size };
 }
 
-it.each([2010, 3000, 9000, 19_000])('the client connects when every dial takes %i ms', async (ms) => {
-  const result = await callWith(() => ms, { timeoutMs: 30_000 });
-  expect(result).toMatchObject({ code: 'OK', openChannels: 1 });
-  expect(result.ms).toBeLessThan(ms + 1000);
-});
+it.each([2010, 3000, 9000, 19_000])(
+  'the client connects when every dial takes %i ms',
+  async (ms) => {
+    const result = await callWith(() => ms, { timeoutMs: 30_000 });
+    expect(result).toMatchObject({ code: 'OK', openChannels: 1 });
+    expect(result.ms).toBeLessThan(ms + 1000);
+  },
+);
 
-it.each([NEVER, 5000])('a call succeeds on a second dial without waiting for a first dial that takes %d ms', async (ms) => {
-  const result = await callWith((n) => (n === 0 ? ms : 1), {});
-  expect(result).toMatchObject({ code: 'OK', openChannels: 1 });
-  expect(result.ms).toBeLessThan(3000);
-});
+it.each([NEVER, 5000])(
+  'a call succeeds on a second dial without waiting for a first dial that takes %d ms',
+  async (ms) => {
+    const result = await callWith((n) => (n === 0 ? ms : 1), {});
+    expect(result).toMatchObject({ code: 'OK', openChannels: 1 });
+    expect(result.ms).toBeLessThan(3000);
+  },
+);
 
 it('a call fails within its timeout and closes every channel if no dial completes', async () => {
   const result = await callWith(() => NEVER, {});

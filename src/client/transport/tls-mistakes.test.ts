@@ -72,10 +72,13 @@ it('logins and watches report a swapped TLS cert and key, and the error needs no
   await expect(client.lock('a')).rejects.toThrow('swapped');
 });
 
-it.each(INCOMPLETE)('the client connects despite %s if the server needs no client cert', async (_, tls) => {
-  await using client = connect(lenient.clientUrls, { tls: { ca, ...tls } });
-  expect(await client.get('a')).toBeNull();
-});
+it.each(INCOMPLETE)(
+  'the client connects despite %s if the server needs no client cert',
+  async (_, tls) => {
+    await using client = connect(lenient.clientUrls, { tls: { ca, ...tls } });
+    expect(await client.get('a')).toBeNull();
+  },
+);
 
 it.each<[string, TlsOptions]>([
   ['an unused CA', { ca: 'path', rejectUnauthorized: false, cert, key }],

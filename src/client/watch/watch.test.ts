@@ -45,14 +45,17 @@ describe('a watcher', () => {
       { code: 'UNKNOWN', text: 'odd' },
     ],
     [COMPACTED, { code: 'OUT_OF_RANGE', compactRevision: 8 }],
-  ])('delivers buffered events and then throws on every read after the cancel response %j', async (end, error) => {
-    const { client, next } = scriptedClient();
-    const watcher = client.watch('k');
-    await (await next('Watch')).send(CREATED, change('k', 6), end);
-    expect((await watcher.next()).value?.modRevision).toBe(6);
-    for (let i = 0; i < 2; i++)
-      await expect(watcher.next()).rejects.toMatchObject({ ...error, method: 'Watch/Watch' });
-  });
+  ])(
+    'delivers buffered events and then throws on every read after the cancel response %j',
+    async (end, error) => {
+      const { client, next } = scriptedClient();
+      const watcher = client.watch('k');
+      await (await next('Watch')).send(CREATED, change('k', 6), end);
+      expect((await watcher.next()).value?.modRevision).toBe(6);
+      for (let i = 0; i < 2; i++)
+        await expect(watcher.next()).rejects.toMatchObject({ ...error, method: 'Watch/Watch' });
+    },
+  );
 
   it('delivers no buffered event once it is aborted or disposed of', async () => {
     const { client, next } = scriptedClient();
@@ -298,21 +301,24 @@ describe('the history of a key', () => {
 it.each([
   ['a2 b2 c2 e2', 'b2 c3 d3', ['a>', 'c>c', '>d', 'e>']],
   ['b2', 'a3 b2 c3', ['>a', '>c']],
-])('changesOf lists the keys that differ between two revisions (before: %s; after: %s)', async (before, after, expected) => {
-  const { client, next } = scriptedClient();
-  const changes: string[] = [];
-  const list = async () => {
-    for await (const sides of changesOf(client, '', 2, 3))
-      changes.push(sides.map((side) => side?.key).join('>'));
-  };
-  const listing = list();
-  for (const [i, text] of [before, after].entries()) {
-    const read = await next('Range');
-    expect(read.requests).toMatchObject([{ revision: 2 + i }]);
-    await read.reply({
-      kvs: text.split(' ').map(([key = '', revision]) => pair(key, Number(revision))),
-    });
-  }
-  await listing;
-  expect(changes).toEqual(expected);
-});
+])(
+  'changesOf lists the keys that differ between two revisions (before: %s; after: %s)',
+  async (before, after, expected) => {
+    const { client, next } = scriptedClient();
+    const changes: string[] = [];
+    const list = async () => {
+      for await (const sides of changesOf(client, '', 2, 3))
+        changes.push(sides.map((side) => side?.key).join('>'));
+    };
+    const listing = list();
+    for (const [i, text] of [before, after].entries()) {
+      const read = await next('Range');
+      expect(read.requests).toMatchObject([{ revision: 2 + i }]);
+      await read.reply({
+        kvs: text.split(' ').map(([key = '', revision]) => pair(key, Number(revision))),
+      });
+    }
+    await listing;
+    expect(changes).toEqual(expected);
+  },
+);

@@ -264,9 +264,12 @@ describe('the control API refuses', async () => {
     [`${store}/heal`, {}, 409, 'no fault is active'],
     [`${link}/heal`, {}, 409, 'no fault is active'],
     [`${cleared}/clear`, {}, 409, 'no fault is active'],
-  ])('a request to %s with the body %j, which would have no effect', async (path, body, status, text) => {
-    expect(await send('POST', path, body)).toEqual(refusal(status, text));
-  });
+  ])(
+    'a request to %s with the body %j, which would have no effect',
+    async (path, body, status, text) => {
+      expect(await send('POST', path, body)).toEqual(refusal(status, text));
+    },
+  );
 
   it('a body that is too large', async () => {
     const message = 'x'.repeat(1_000_000);

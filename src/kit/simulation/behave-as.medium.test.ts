@@ -103,8 +103,11 @@ it('a simulation warns of a deviation from etcd, unless behaveAs is given', asyn
   ]);
 });
 
-it.each([3.7, '3.6', null])('simulate() refuses the invalid behaveAs value %o', async (behaveAs) => {
-  await expect(simulate({ workers: [() => {}], behaveAs } as never)).rejects.toThrow(
-    "behaveAs must be 'etcd-node' or '3.7', not ",
-  );
-});
+it.each([3.7, '3.6', null])(
+  'simulate() refuses the invalid behaveAs value %o',
+  async (behaveAs) => {
+    await expect(simulate({ workers: [() => {}], behaveAs } as never)).rejects.toThrow(
+      "behaveAs must be 'etcd-node' or '3.7', not ",
+    );
+  },
+);

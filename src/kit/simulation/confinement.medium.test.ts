@@ -56,15 +56,18 @@ describe.each([true, false])('with simulateGlobals set to %s,', (simulateGlobals
       ['etcd3', putWithEtcd3, 'is not simulated'],
       ['node:http', putWithHttp, 'is not simulated'],
       ['fetch', () => (key) => gatewayPut(real, key), 'fetch()'],
-    ])('fails the simulation and sends no request if a worker uses it (client: %s)', async (_, open, text) => {
-      const put = open();
-      if (state === 'connected') await put('warm');
-      const workers = [() => put('leak').then(String, String)];
-      const error = await failureOf({ simulateGlobals, workers });
-      expect(error.message).toContain(text);
-      expect(error.isNondeterministic).toBe(true);
-      await expectNoLeak();
-    });
+    ])(
+      'fails the simulation and sends no request if a worker uses it (client: %s)',
+      async (_, open, text) => {
+        const put = open();
+        if (state === 'connected') await put('warm');
+        const workers = [() => put('leak').then(String, String)];
+        const error = await failureOf({ simulateGlobals, workers });
+        expect(error.message).toContain(text);
+        expect(error.isNondeterministic).toBe(true);
+        await expectNoLeak();
+      },
+    );
   });
 
   it.each([true, false])(

@@ -37,18 +37,21 @@ it('a worker can append to a log file without failing the simulation', async () 
   expect(readFileSync(path, 'utf8')).toBe('line\nline\n');
 });
 
-it.each([true, false])('zlib and crypto return their usual results in a worker with simulateGlobals set to %s', async (simulateGlobals) => {
-  const compute = async () => [
-    await promisify(zlib.gunzip)(zlib.gzipSync('text')),
-    await promisify(zlib.inflate)('not compressed').catch(({ code }) => code),
-    await promisify(crypto.pbkdf2)('password', 'salt', 10, 8, 'sha256'),
-    crypto.createHash('sha256').update('text').digest('hex'),
-  ];
-  const [expected, { gunzip }] = [await compute(), zlib];
-  const workers = [async () => expect(await compute()).toEqual(expected)];
-  await simulate({ ...QUIET, simulateGlobals, workers });
-  expect(zlib.gunzip).toBe(gunzip);
-});
+it.each([true, false])(
+  'zlib and crypto return their usual results in a worker with simulateGlobals set to %s',
+  async (simulateGlobals) => {
+    const compute = async () => [
+      await promisify(zlib.gunzip)(zlib.gzipSync('text')),
+      await promisify(zlib.inflate)('not compressed').catch(({ code }) => code),
+      await promisify(crypto.pbkdf2)('password', 'salt', 10, 8, 'sha256'),
+      crypto.createHash('sha256').update('text').digest('hex'),
+    ];
+    const [expected, { gunzip }] = [await compute(), zlib];
+    const workers = [async () => expect(await compute()).toEqual(expected)];
+    await simulate({ ...QUIET, simulateGlobals, workers });
+    expect(zlib.gunzip).toBe(gunzip);
+  },
+);
 
 it('a simulation fails if a worker waits for work on the real thread pool', async () => {
   const saved = promisify(zlib.gzip);

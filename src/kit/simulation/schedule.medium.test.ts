@@ -70,29 +70,37 @@ describe('an explicit fault schedule', () => {
     [1, { kind: 'disk', target: 'm1', duration: 0 }],
     [3, { kind: 'member-crash', target: 'm1' }],
     [3, { kind: 'member-pause', target: 'm1' }],
-  ])('causes an error if a cluster of %i members cannot be affected by the fault %o', async (members, fault) => {
-    const crash = { at: 0, kind: 'member-crash', target: 'm1' } as const;
-    const faults = [...(members > 1 ? [crash] : []), { at: 500, ...fault }];
-    await expect(simulate({ ...options, duration: '1s', members, faults })).rejects.toThrow(
-      'no seed injected the fault { at: 500',
-    );
-  });
+  ])(
+    'causes an error if a cluster of %i members cannot be affected by the fault %o',
+    async (members, fault) => {
+      const crash = { at: 0, kind: 'member-crash', target: 'm1' } as const;
+      const faults = [...(members > 1 ? [crash] : []), { at: 500, ...fault }];
+      await expect(simulate({ ...options, duration: '1s', members, faults })).rejects.toThrow(
+        'no seed injected the fault { at: 500',
+      );
+    },
+  );
 
-  it.each(['network split', 'one-way cut'])('always cuts at least one link between members for a %s', (variant) => {
-    for (let seed = 1; seed <= 20; seed++) {
-      const random = seededRandom(seed);
-      const quiet = { settings: {}, flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false };
-      const cluster = new SimulatedCluster({
-        ...quiet,
-        seed,
-        random,
-        initialMembers: 2,
-        machines: 2,
-      });
-      new MemberFaults(cluster, random, 1000).inject(variant, oneOf(random, cluster.machines));
-      expect([cluster.network.link(1, 2).isCut, cluster.network.link(2, 1).isCut]).toContain(true);
-    }
-  });
+  it.each(['network split', 'one-way cut'])(
+    'always cuts at least one link between members for a %s',
+    (variant) => {
+      for (let seed = 1; seed <= 20; seed++) {
+        const random = seededRandom(seed);
+        const quiet = { settings: {}, flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false };
+        const cluster = new SimulatedCluster({
+          ...quiet,
+          seed,
+          random,
+          initialMembers: 2,
+          machines: 2,
+        });
+        new MemberFaults(cluster, random, 1000).inject(variant, oneOf(random, cluster.machines));
+        expect([cluster.network.link(1, 2).isCut, cluster.network.link(2, 1).isCut]).toContain(
+          true,
+        );
+      }
+    },
+  );
 
   it.each([
     [{ kind: 'pause' }, 'kind must be one of member-crash, '],
@@ -116,14 +124,17 @@ describe('an explicit fault schedule', () => {
   });
 });
 
-it.each([1, 2, 3, 4])('replaying the random faults of seed %i as an explicit schedule gives the same trace', async (seed) => {
-  const options = { duration: '15s', workers: [writer, writer] };
-  const play = (faults: SimulationOptions['faults']) =>
-    new Run(planOf({ ...options, faults }), seed, 'first').play();
-  const { injected, trace } = await play(['all', 'late-delivery']);
-  expect(injected.length).toBeGreaterThan(2);
-  expect((await play(injected)).trace.hash).toBe(trace.hash);
-});
+it.each([1, 2, 3, 4])(
+  'replaying the random faults of seed %i as an explicit schedule gives the same trace',
+  async (seed) => {
+    const options = { duration: '15s', workers: [writer, writer] };
+    const play = (faults: SimulationOptions['faults']) =>
+      new Run(planOf({ ...options, faults }), seed, 'first').play();
+    const { injected, trace } = await play(['all', 'late-delivery']);
+    expect(injected.length).toBeGreaterThan(2);
+    expect((await play(injected)).trace.hash).toBe(trace.hash);
+  },
+);
 
 describe("shrinking a failed simulation's fault schedule", () => {
   const pause = (at: number, duration: number) =>

@@ -75,21 +75,24 @@ const TIMER_ERRORS: [string, SimulationWorker][] = [
 describe.each([
   { simulateGlobals: false, cases: ERRORS },
   { simulateGlobals: true, cases: [...ERRORS, ...TIMER_ERRORS] },
-])('with simulateGlobals set to $simulateGlobals, a simulation fails', ({ simulateGlobals, cases }) => {
-  it.each(cases)('on an error in %s', async (_, culprit) => {
-    const listeners = () => [
-      process.listeners('uncaughtException'),
-      process.listeners('unhandledRejection'),
-    ];
-    const before = listeners();
-    const bystander: SimulationWorker = ({ clock }) => clock.sleep('4s');
-    const workers = { bystander, culprit };
-    const error = await failureOf({ seed: 7, duration: '3s', simulateGlobals, workers });
-    expect(error.message).toMatch(/^seed 7: culprit failed with an [a-z ]+: planted\n/);
-    expect(error.cause).toBe(cause);
-    expect(listeners()).toEqual(before);
-  });
-});
+])(
+  'with simulateGlobals set to $simulateGlobals, a simulation fails',
+  ({ simulateGlobals, cases }) => {
+    it.each(cases)('on an error in %s', async (_, culprit) => {
+      const listeners = () => [
+        process.listeners('uncaughtException'),
+        process.listeners('unhandledRejection'),
+      ];
+      const before = listeners();
+      const bystander: SimulationWorker = ({ clock }) => clock.sleep('4s');
+      const workers = { bystander, culprit };
+      const error = await failureOf({ seed: 7, duration: '3s', simulateGlobals, workers });
+      expect(error.message).toMatch(/^seed 7: culprit failed with an [a-z ]+: planted\n/);
+      expect(error.cause).toBe(cause);
+      expect(listeners()).toEqual(before);
+    });
+  },
+);
 
 it('a simulation fails on an unhandled rejection in its final check', async () => {
   const error = await failureOf({ workers: [() => {}], check: () => void Promise.reject(cause) });
@@ -105,10 +108,13 @@ describe.each([false, true])('with simulateGlobals set to %s, a simulation', (si
     ['the last worker', { workers: [forgetful] }, 'w1'],
     ['the check', { workers: [() => {}], check: forgetful }, 'check'],
     ['a shutdown', { workers: [shutdown] }, 'w1'],
-  ])('fails on an unhandled rejection that follows a call which %s did not await', async (_, options, name) => {
-    const { message } = await failureOf({ ...options, simulateGlobals });
-    expect(message).toContain(`${name} failed with an unhandled rejection: planted`);
-  });
+  ])(
+    'fails on an unhandled rejection that follows a call which %s did not await',
+    async (_, options, name) => {
+      const { message } = await failureOf({ ...options, simulateGlobals });
+      expect(message).toContain(`${name} failed with an unhandled rejection: planted`);
+    },
+  );
 
   it('fails on process.exit, even if its error is caught', async () => {
     const before = process.exit;

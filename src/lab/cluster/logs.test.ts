@@ -10,6 +10,9 @@ it.each([
   [[`[1] LOG:  ${FORKED}`, 'FATAL:  could not start WAL streaming'], FORKED],
   [[`LOG:  ${FORKED}`, 'LOG:  started streaming WAL'], undefined],
   [['FATAL:  the database system is starting up'], undefined],
-])('postgresErrorIn extracts the cause of a PostgreSQL failure, if any, from the log lines %j', (lines, reason) => {
-  expect(postgresErrorIn(lines)).toBe(reason);
-});
+])(
+  'postgresErrorIn extracts the cause of a PostgreSQL failure, if any, from the log lines %j',
+  (lines, reason) => {
+    expect(postgresErrorIn(lines)).toBe(reason);
+  },
+);

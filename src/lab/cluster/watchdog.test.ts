@@ -36,6 +36,10 @@ it('the emulated watchdog fires once if keepalives stop, and never after it is d
   expect(expiredAfter('', 60_000)).toEqual(['pg1']);
 });
 
-it.each(['default', 'testing'])('the emulated watchdog refuses a device that is not a pipe (driver: %s)', (driver) =>
-  expect(setUp({ driver, device: 'pg1.yml' }).attached).rejects.toThrow('could reset this machine'),
+it.each(['default', 'testing'])(
+  'the emulated watchdog refuses a device that is not a pipe (driver: %s)',
+  (driver) =>
+    expect(setUp({ driver, device: 'pg1.yml' }).attached).rejects.toThrow(
+      'could reset this machine',
+    ),
 );

@@ -22,7 +22,10 @@ it.each([
   ['huge_pages', 'try', true],
   ['shared_buffers', '1GB', '64GB'],
   ['wal_buffers', '16MB', '1.5GB'],
-])('for the PostgreSQL setting %s, the lab accepts %j and rejects %j as unsupported on the machine', (name, fitting, other) => {
-  expect(misfitOf(MACHINE, name, fitting)).toBeUndefined();
-  expect(misfitOf(MACHINE, name, other)).toEqual({ reason: expect.any(String) });
-});
+])(
+  'for the PostgreSQL setting %s, the lab accepts %j and rejects %j as unsupported on the machine',
+  (name, fitting, other) => {
+    expect(misfitOf(MACHINE, name, fitting)).toBeUndefined();
+    expect(misfitOf(MACHINE, name, other)).toEqual({ reason: expect.any(String) });
+  },
+);

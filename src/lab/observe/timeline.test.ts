@@ -11,9 +11,12 @@ it.each([
   ['2025-01-01 10:00:00,123 INFO: Lock owner: pg1; I am pg2', undefined],
   ['2025-01-01 10:00:00,123 ERROR: ', undefined],
   ['2025-01-01 10:00:00.123 UTC [7] ERROR:  syntax error', undefined],
-])("decisionIn extracts Patroni's promotion or demotion message, if any, from the log line %j", (line, decision) => {
-  expect(decisionIn(line)).toBe(decision);
-});
+])(
+  "decisionIn extracts Patroni's promotion or demotion message, if any, from the log line %j",
+  (line, decision) => {
+    expect(decisionIn(line)).toBe(decision);
+  },
+);
 
 it('the timeline keeps reading a log after its rotation, and reports a log that it cannot read', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'etcd-lab-log-'));

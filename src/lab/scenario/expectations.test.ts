@@ -29,12 +29,15 @@ it.each([
   ['new-leader', FAILOVER, 'pg2', 'passed', 'pg1 at the start and pg2 at the end'],
   ['new-leader', SPLIT, 'pg1', 'failed', 'pg1 at the start and pg1 at the end'],
   ['replicas-rejoin', FAILOVER, 'pg2', 'passed', 'replicate from pg2'],
-])('the expectation "%s" passes or fails according to the recorded run, and says what it observed (case %#)', (text, phases, primary, status, observed) => {
-  const record = recordOf(phases);
-  const result = resultOf(record, finalOf(record, primary), [text]);
-  expect(result).toMatchObject({ status, checks: [{ status }] });
-  expect(result.checks[0]?.observed).toContain(observed);
-});
+])(
+  'the expectation "%s" passes or fails according to the recorded run, and says what it observed (case %#)',
+  (text, phases, primary, status, observed) => {
+    const record = recordOf(phases);
+    const result = resultOf(record, finalOf(record, primary), [text]);
+    expect(result).toMatchObject({ status, checks: [{ status }] });
+    expect(result.checks[0]?.observed).toContain(observed);
+  },
+);
 
 it('the replicas-rejoin expectation names the replicas that did not rejoin', () => {
   const record = recordOf(FAILOVER);
@@ -88,10 +91,13 @@ it.each<[string, readonly Phase[], number, boolean]>([
   ['healthy', FAILOVER, 5, true],
   ['healthy', FAILOVER.slice(0, 4), 5, false],
   ['healthy', STEADY, 40, false],
-])('the step "until %s" completes only if the node roles show that state after the last action (case %#)', (name, phases, actionSeconds, isReached) => {
-  const action = { fromMs: actionSeconds * 1000, toMs: actionSeconds * 1000 };
-  expect(CONDITIONS[name]?.(recordOf(phases), action)).toBe(isReached);
-});
+])(
+  'the step "until %s" completes only if the node roles show that state after the last action (case %#)',
+  (name, phases, actionSeconds, isReached) => {
+    const action = { fromMs: actionSeconds * 1000, toMs: actionSeconds * 1000 };
+    expect(CONDITIONS[name]?.(recordOf(phases), action)).toBe(isReached);
+  },
+);
 
 it("`until new-leader` is reached even if the new leader's first commit hangs", () => {
   const record = recordOf([...FAILOVER.slice(0, 3), ['pg2', 'primary', 20, 20]]);

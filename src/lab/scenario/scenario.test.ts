@@ -70,9 +70,12 @@ it.each([
   ['nodes: 2', 'allow-commands: true', /line 3: unknown key/],
   ['nodes: 2', 'patroni: ./program', /line 3: unknown key/],
   ['  - until', '\t- until', /line 7: a tab/],
-])('the scenario parser reports an error if "%s" in a valid file is replaced with %j', (from, to, error) => {
-  expect(() => parse(GOOD.replace(from, to))).toThrow(error);
-});
+])(
+  'the scenario parser reports an error if "%s" in a valid file is replaced with %j',
+  (from, to, error) => {
+    expect(() => parse(GOOD.replace(from, to))).toThrow(error);
+  },
+);
 
 it.each([
   ['ttl=40', {}],

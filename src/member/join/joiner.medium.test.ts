@@ -319,11 +319,14 @@ describe.each([
   it.each([
     ['3.3.15', '3.0.0'],
     ['3.4.23', '3.3.0'],
-  ])('refuses to join etcd %s at cluster version %s, which has no learners', async (version, clusterVersion) => {
-    const world = Object.assign(await create(), { version, clusterVersion });
-    await expect(world.start()).rejects.toThrow(/etcd 3\.3\.\d+ has no learners/);
-    await world.expectUnchanged();
-  });
+  ])(
+    'refuses to join etcd %s at cluster version %s, which has no learners',
+    async (version, clusterVersion) => {
+      const world = Object.assign(await create(), { version, clusterVersion });
+      await expect(world.start()).rejects.toThrow(/etcd 3\.3\.\d+ has no learners/);
+      await world.expectUnchanged();
+    },
+  );
 
   it.each([0n, 1n])(
     'removes no member and does not become a voter while %i of two voters can reach it',
@@ -424,15 +427,18 @@ describe('a member that replaces itself through --ext-join', () => {
     ['the old name leads to this machine, which refuses', 4, () => 'nobody here'],
     ['the old address is silent', 4, () => 'unknown'],
     ['the old address refuses only now and then', 4, (n) => (n % 5 === 0 ? 'unknown' : 'nobody')],
-  ] as [string, number, (probes: number) => Occupant][])('waits without removing the old member if %s', async (_, host, found) => {
-    const world = new World();
-    world.config = { ...world.config, initialAdvertisePeerUrls: memberAt(host).peerUrls };
-    let probes = 0;
-    world.probe = () => found(probes++);
-    await expect(world.start()).rejects.toBe(errors.stopped);
-    await world.expectUnchanged();
-    expect(world.reasons.join()).toContain('may only be cut off');
-  });
+  ] as [string, number, (probes: number) => Occupant][])(
+    'waits without removing the old member if %s',
+    async (_, host, found) => {
+      const world = new World();
+      world.config = { ...world.config, initialAdvertisePeerUrls: memberAt(host).peerUrls };
+      let probes = 0;
+      world.probe = () => found(probes++);
+      await expect(world.start()).rejects.toBe(errors.stopped);
+      await world.expectUnchanged();
+      expect(world.reasons.join()).toContain('may only be cut off');
+    },
+  );
 
   it.each([
     [{ name: 'm1' }, 'several members have'],
@@ -441,12 +447,15 @@ describe('a member that replaces itself through --ext-join', () => {
     [{ extJoin: ['https://10.0.0.2:2379', FOREIGN] }, 'are in different clusters'],
     // Member 3 refuses connections to its peer URL, but responds to clients.
     [{ initialAdvertisePeerUrls: memberAt(4).peerUrls, advertiseClientUrls: [] }, 'is running'],
-  ])('fails and changes nothing if its settings are unsafe or contradictory (settings: %o)', async (settings, reason) => {
-    const world = new World();
-    world.config = { ...world.config, ...settings };
-    await expect(world.start()).rejects.toThrow(reason);
-    await world.expectUnchanged();
-  });
+  ])(
+    'fails and changes nothing if its settings are unsafe or contradictory (settings: %o)',
+    async (settings, reason) => {
+      const world = new World();
+      world.config = { ...world.config, ...settings };
+      await expect(world.start()).rejects.toThrow(reason);
+      await world.expectUnchanged();
+    },
+  );
 });
 
 describe('a new member', () => {

@@ -474,10 +474,13 @@ describe('with auth enabled,', () => {
     ['a delete with prevKv', command('deleteRange', deleteOf('a', { prevKv: true })), false],
     ['a lease with other keys', put('a', { lease: LEASE }), false],
     ['its revocation', revoke, false],
-  ])("a write-only user's request for %s gets allowed=%s, and root is always allowed", async (_, each, isAllowed) => {
-    expect(await refusedTo('w', each)).toBe(isAllowed ? null : errors.permissionDenied);
-    expect(await refusedTo('root', each)).toBeNull();
-  });
+  ])(
+    "a write-only user's request for %s gets allowed=%s, and root is always allowed",
+    async (_, each, isAllowed) => {
+      expect(await refusedTo('w', each)).toBe(isAllowed ? null : errors.permissionDenied);
+      expect(await refusedTo('root', each)).toBeNull();
+    },
+  );
 
   it('auth commands return their status, lists, permissions or not-found errors', async () => {
     const { state, run } = await machine(...WITH_AUTH);

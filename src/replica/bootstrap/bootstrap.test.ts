@@ -51,12 +51,15 @@ describe('the initial log of a new cluster', () => {
   it.each([
     ['etcd-cluster', 'http://127.0.0.1:45280', 'a0c1ff4024528650', '1f54c1f77ec83c13'],
     ['etcd', 'https://127.0.0.1:45280', '79ee2c53d8a9fdc2', 'ae00a80b8eb48387'],
-  ])('has the same member and cluster IDs as in etcd for the token %s and peer URL %s', (clusterToken, url, memberId, clusterId) => {
-    const initialCluster = [{ name: 'one', peerUrls: [url] }];
-    const { metadata } = bootstrapLog({ name: 'one', clusterToken, initialCluster });
-    expect(hexId(metadata.memberId)).toBe(memberId);
-    expect(hexId(metadata.clusterId)).toBe(clusterId);
-  });
+  ])(
+    'has the same member and cluster IDs as in etcd for the token %s and peer URL %s',
+    (clusterToken, url, memberId, clusterId) => {
+      const initialCluster = [{ name: 'one', peerUrls: [url] }];
+      const { metadata } = bootstrapLog({ name: 'one', clusterToken, initialCluster });
+      expect(hexId(metadata.memberId)).toBe(memberId);
+      expect(hexId(metadata.clusterId)).toBe(clusterId);
+    },
+  );
 
   it('rejects a local name that is not in the initial cluster', () => {
     const nameless = { ...three, name: 'm4' };

@@ -115,22 +115,27 @@ describe('a start with --force-new-cluster', () => {
     expect(await expectFaithfulReplay(lone)).toBe(true);
   });
 
-  it.each(['uncommitted', 'committed', 'applied'])('restores the local member if the entry that removes it is %s', async (is) => {
-    const lone = await stopped(bootstrapping);
-    await append(lone, [removalOf(SELF), putEntry('a', '')], is === 'uncommitted' ? 0 : 2);
-    if (is === 'applied') {
-      await open(lone);
-      expect(lone.state.members.isRemoved(SELF)).toBe(true);
+  it.each(['uncommitted', 'committed', 'applied'])(
+    'restores the local member if the entry that removes it is %s',
+    async (is) => {
+      const lone = await stopped(bootstrapping);
+      await append(lone, [removalOf(SELF), putEntry('a', '')], is === 'uncommitted' ? 0 : 2);
+      if (is === 'applied') {
+        await open(lone);
+        expect(lone.state.members.isRemoved(SELF)).toBe(true);
+        await lone.close();
+      }
+      await open(lone, {
+        settings: { forceNewCluster: true, initialAdvertisePeerUrls: [urlOf(9)] },
+      });
+      expect(lone.started.forced?.wasMissing).toBe(true);
+      expect(lone.state.members.get(SELF)?.peerUrls).toEqual([urlOf(is === 'applied' ? 9 : 1)]);
+      expect(lone.state.members.removed()).toEqual(new Set([B, C]));
+      await expectAlone(lone, ['a']);
       await lone.close();
-    }
-    await open(lone, { settings: { forceNewCluster: true, initialAdvertisePeerUrls: [urlOf(9)] } });
-    expect(lone.started.forced?.wasMissing).toBe(true);
-    expect(lone.state.members.get(SELF)?.peerUrls).toEqual([urlOf(is === 'applied' ? 9 : 1)]);
-    expect(lone.state.members.removed()).toEqual(new Set([B, C]));
-    await expectAlone(lone, ['a']);
-    await lone.close();
-    expect(await expectFaithfulReplay(lone)).toBe(false);
-  });
+      expect(await expectFaithfulReplay(lone)).toBe(false);
+    },
+  );
 
   it('promotes the local member through a log entry if it is a learner', async () => {
     const lone = await stopped(joining);

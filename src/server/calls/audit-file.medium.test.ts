@@ -18,7 +18,9 @@ function open(path: string) {
   return { file: must(openAuditFile(path, 'm1', log), 'a path is given'), logged };
 }
 
-it('the audit log is not rotated at its size limit if its path is a symlink to a pipe', ({ skip }) => {
+it('the audit log is not rotated at its size limit if its path is a symlink to a pipe', ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   using fifo = new Fifo();
   const link = `${fifo.path}.log`;
@@ -37,7 +39,9 @@ it('the audit log is not rotated at its size limit if its path is a symlink to a
   expect(logged).toEqual([]);
 });
 
-it('the audit log drops lines if the reader of its pipe stalls, and later records how many it dropped', async ({ skip }) => {
+it('the audit log drops lines if the reader of its pipe stalls, and later records how many it dropped', async ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   using fifo = new Fifo();
   const { file, logged } = open(fifo.path);
@@ -54,7 +58,9 @@ it('the audit log drops lines if the reader of its pipe stalls, and later record
   file.close();
 });
 
-it('the server log reports audit lines lost to a closed pipe, or still unwritten when the audit log closes', ({ skip }) => {
+it('the server log reports audit lines lost to a closed pipe, or still unwritten when the audit log closes', ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   using gone = new Fifo();
   const first = open(gone.path);

@@ -96,12 +96,15 @@ describe('every audit log line is a complete JSON object', () => {
     );
   });
 
-  it.each(['{"ti', '{"time":"2024","user', '\0\0\0'])('when a crash has left the partial line %j in the file', async (torn) => {
-    const path = await newPath();
-    fs.writeFileSync(path, line() + torn);
-    open(path).file.close();
-    expect(recordsIn(path)).toMatchObject([NEXT, OPENED, { event: 'lost', lines: 1 }]);
-  });
+  it.each(['{"ti', '{"time":"2024","user', '\0\0\0'])(
+    'when a crash has left the partial line %j in the file',
+    async (torn) => {
+      const path = await newPath();
+      fs.writeFileSync(path, line() + torn);
+      open(path).file.close();
+      expect(recordsIn(path)).toMatchObject([NEXT, OPENED, { event: 'lost', lines: 1 }]);
+    },
+  );
 
   it("when the file ends in another program's JSON without a newline", async () => {
     const path = await newPath();

@@ -133,16 +133,19 @@ describe('a unary call', () => {
     expect(seen.at(-1)).toBe(`code ${code} after 2 s`);
   });
 
-  it.each(['handler', 'transport'])('fails with a generic internal error if its %s throws unexpectedly', (where) => {
-    const { call, service, seen } = dispatch(UNARY);
-    (where === 'handler' ? service.leaseGrant : call.reply).mockImplementation(fail);
-    call.onMessage?.(REQUEST);
-    expect([call.end.mock.calls, takeUnexpected()]).toEqual([
-      [[Code.INTERNAL, errors.internal.message]],
-      [BUG],
-    ]);
-    expect(seen.slice(2)).toEqual(['code 13 after 2 s', 'answered null after 2000 ms']);
-  });
+  it.each(['handler', 'transport'])(
+    'fails with a generic internal error if its %s throws unexpectedly',
+    (where) => {
+      const { call, service, seen } = dispatch(UNARY);
+      (where === 'handler' ? service.leaseGrant : call.reply).mockImplementation(fail);
+      call.onMessage?.(REQUEST);
+      expect([call.end.mock.calls, takeUnexpected()]).toEqual([
+        [[Code.INTERNAL, errors.internal.message]],
+        [BUG],
+      ]);
+      expect(seen.slice(2)).toEqual(['code 13 after 2 s', 'answered null after 2000 ms']);
+    },
+  );
 
   it('delayed by jitter keeps a copy of its request, and sends nothing once it is cancelled', async () => {
     const { call, clock, service, seen, cancel } = dispatch(UNARY, true);
@@ -201,16 +204,19 @@ describe.each([false, true])('a streaming call (jitter enabled: %s)', (hasJitter
     if (!hasJitter) expect(seen).toContain('malformed');
   });
 
-  it.each(['handler', 'encoding', 'transport'])('fails with INTERNAL on an unexpected exception in its %s', async (where) => {
-    const { call, clock, input, output, seen } = dispatch(BIDI, hasJitter);
-    input.message.mockImplementation(fail);
-    call.send.mockImplementation(fail);
-    if (where === 'handler') call.onMessage?.(REQUEST);
-    else output().send(where === 'encoding' ? null : RESPONSE);
-    await clock.advance(10);
-    expect([call.end.mock.lastCall?.[0], takeUnexpected().length]).toEqual([Code.INTERNAL, 1]);
-    expect(seen).not.toContain('malformed');
-  });
+  it.each(['handler', 'encoding', 'transport'])(
+    'fails with INTERNAL on an unexpected exception in its %s',
+    async (where) => {
+      const { call, clock, input, output, seen } = dispatch(BIDI, hasJitter);
+      input.message.mockImplementation(fail);
+      call.send.mockImplementation(fail);
+      if (where === 'handler') call.onMessage?.(REQUEST);
+      else output().send(where === 'encoding' ? null : RESPONSE);
+      await clock.advance(10);
+      expect([call.end.mock.lastCall?.[0], takeUnexpected().length]).toEqual([Code.INTERNAL, 1]);
+      expect(seen).not.toContain('malformed');
+    },
+  );
 
   it('to RangeStream is counted as an active download of its connection until it is cancelled', () => {
     const { call, seen, cancel } = dispatch(KV.RangeStream.path, hasJitter);

@@ -91,15 +91,18 @@ describe('a call', () => {
     [Maintenance.Alarm, NOTHING, false],
     [Maintenance.HashKV, NOTHING, false],
     [Lease.LeaseLeases, NOTHING, false],
-  ])('to $path is refused by a learner unless it is a Status call or a serializable read', (row, request, served) => {
-    const method: UnaryMethod = { ...row, call: echo.call };
-    const call = () => gate.unary(method, request, caller({ 'client-api-version': '3.7.1' }));
-    replica.isLearner = true;
-    if (served) expect(call()).toBe(request);
-    else expect(call).toThrow(errors.notSupportedForLearner);
-    replica.isLearner = false;
-    expect(call()).toBe(request);
-  });
+  ])(
+    'to $path is refused by a learner unless it is a Status call or a serializable read',
+    (row, request, served) => {
+      const method: UnaryMethod = { ...row, call: echo.call };
+      const call = () => gate.unary(method, request, caller({ 'client-api-version': '3.7.1' }));
+      replica.isLearner = true;
+      if (served) expect(call()).toBe(request);
+      else expect(call).toThrow(errors.notSupportedForLearner);
+      replica.isLearner = false;
+      expect(call()).toBe(request);
+    },
+  );
 
   it('to a learner fails as unsupported before its leader requirement and API version are checked', () => {
     replica = Object.assign(replica, { isLearner: true, lead: null });

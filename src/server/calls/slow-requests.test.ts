@@ -120,10 +120,13 @@ it.each<[string, unknown, string]>([
   ['clusterMemberAttrSet', null, ''],
   ['downgradeInfoSet', null, ''],
   ['v2', null, ''],
-])('the log line of a slow %s request shows at most the size of the response, not its content', (kind, result, response) => {
-  slow.applied({ kind, result } as never, { data: new Uint8Array(0) } as never, 1);
-  expect(lines[0]).toMatchObject({ took: '1s', response });
-});
+])(
+  'the log line of a slow %s request shows at most the size of the response, not its content',
+  (kind, result, response) => {
+    slow.applied({ kind, result } as never, { data: new Uint8Array(0) } as never, 1);
+    expect(lines[0]).toMatchObject({ took: '1s', response });
+  },
+);
 
 it("auth errors are logged under the name of etcd's auth package", () => {
   const names =

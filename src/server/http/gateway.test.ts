@@ -696,12 +696,15 @@ describe('HTTP routing', () => {
     ['gzip;q=2', undefined],
     ['*', undefined],
     ['GZIP', undefined],
-  ])('responds to /metrics with Accept-Encoding "%s" using Content-Encoding %s', async (accepted, encoding) => {
-    const headers = { 'accept-encoding': accepted };
-    const answer = await fetch(`http://127.0.0.1:${port}/metrics`, { headers });
-    expect(answer.headers.get('content-encoding') ?? undefined).toBe(encoding);
-    expect(await answer.text()).toBe('m 1\n');
-  });
+  ])(
+    'responds to /metrics with Accept-Encoding "%s" using Content-Encoding %s',
+    async (accepted, encoding) => {
+      const headers = { 'accept-encoding': accepted };
+      const answer = await fetch(`http://127.0.0.1:${port}/metrics`, { headers });
+      expect(answer.headers.get('content-encoding') ?? undefined).toBe(encoding);
+      expect(await answer.text()).toBe('m 1\n');
+    },
+  );
 
   it('keeps idle connections open and accepts large headers', async () => {
     expect([server.keepAliveTimeout, server.requestTimeout, server.timeout]).toEqual([0, 0, 0]);

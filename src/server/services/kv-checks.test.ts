@@ -65,9 +65,12 @@ describe('a range', () => {
     ['order', { sortOrder: 3 }, errors.invalidSortOption],
     ['target', { sortTarget: 5 }, errors.invalidSortOption],
     ['all is well', { sortOrder: SortOrder.DESCEND, sortTarget: SortTarget.VALUE }, null],
-  ] as const)('request is rejected only for an empty key or invalid sort options (case: %s)', (_name, more, expected) => {
-    expect(refusal(() => checkRange(rangeOf(more)))).toBe(expected);
-  });
+  ] as const)(
+    'request is rejected only for an empty key or invalid sort options (case: %s)',
+    (_name, more, expected) => {
+      expect(refusal(() => checkRange(rangeOf(more)))).toBe(expected);
+    },
+  );
 
   it.each([
     ['bad options first', { sortOrder: 7, minModRevision: 1 }, errors.invalidSortOption],

@@ -104,11 +104,14 @@ describe('while the response memory budget is exhausted,', () => {
     { case: 'requestDeleteRange', value: { key: 'k', prevKv: true } },
     { case: 'requestTxn', value: { success: [GET] } },
     { case: 'requestTxn', value: { failure: [GET] } },
-  ] as const)('a transaction waits if its $case operation may return key-value pairs', async (request) => {
-    const call = (rpc: Rpc) => rpc.txn({ success: [DELETE], failure: [{ request }] });
-    expect(await afterWait(call, () => undefined)).toMatchObject({ succeeded: true });
-    expect(user.caller.account.kind).toBe('write');
-  });
+  ] as const)(
+    'a transaction waits if its $case operation may return key-value pairs',
+    async (request) => {
+      const call = (rpc: Rpc) => rpc.txn({ success: [DELETE], failure: [{ request }] });
+      expect(await afterWait(call, () => undefined)).toMatchObject({ succeeded: true });
+      expect(user.caller.account.kind).toBe('write');
+    },
+  );
 
   it('a write does not wait if it returns no key-value pairs or is denied', async () => {
     await root.put({ key: 'secret', value: VALUE });
@@ -246,13 +249,16 @@ describe('a watch', () => {
     [undefined, 'InvalidArgument desc = etcdserver: user name is empty'],
     ['bad.1', 'Unauthenticated desc = etcdserver: invalid auth token'],
     ['bad.99', 'Unauthenticated desc = etcdserver: invalid auth token'],
-  ])("with a missing or invalid token (%s) is cancelled with etcd's authentication error", async (token, text) => {
-    const stream = await userOf(services, token).watch(PERMITTED);
-    if (token === 'bad.99') await services.clock.advance(8000);
-    expect(stream.sent).toMatchObject([
-      { canceled: true, cancelReason: `rpc error: code = ${text}` },
-    ]);
-  });
+  ])(
+    "with a missing or invalid token (%s) is cancelled with etcd's authentication error",
+    async (token, text) => {
+      const stream = await userOf(services, token).watch(PERMITTED);
+      if (token === 'bad.99') await services.clock.advance(8000);
+      expect(stream.sent).toMatchObject([
+        { canceled: true, cancelReason: `rpc error: code = ${text}` },
+      ]);
+    },
+  );
 
   it('stream fails with "too many requests" if too many queue up while its token is being resolved', async () => {
     const stream = await userOf(services, 'bad.99').watch(PERMITTED);

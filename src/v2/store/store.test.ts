@@ -93,12 +93,15 @@ describe('the v2 write', () => {
     ['DELETE /1', { prevIndex: 1n }, 102, '/1'],
     ['PUT /1/../0/version', {}, 107, '/'],
     ['PUT /10', {}, 107, '/'],
-  ])('%s with the fields %o fails with error code %i and changes nothing', (line, fields, errorCode, cause) => {
-    const before = stateOf(store);
-    const [status, message] = MESSAGES[errorCode] ?? [];
-    expect(apply(line, fields)).toMatchObject({ errorCode, cause, index: 4, status, message });
-    expect(stateOf(store)).toEqual(before);
-  });
+  ])(
+    '%s with the fields %o fails with error code %i and changes nothing',
+    (line, fields, errorCode, cause) => {
+      const before = stateOf(store);
+      const [status, message] = MESSAGES[errorCode] ?? [];
+      expect(apply(line, fields)).toMatchObject({ errorCode, cause, index: 4, status, message });
+      expect(stateOf(store)).toEqual(before);
+    },
+  );
 
   const TTL = { expiration: inSeconds(1.5) };
   const SHOWN_TTL = { expiration: '2030-01-01T00:00:01.5Z', ttl: 2 };
@@ -343,9 +346,12 @@ it('the v2 store yields to other work while it deletes many keys', () => {
   expect(rows.size).toBe(size - 50);
 });
 
-it.each(['plain', '"', '\\', '\n', 'é€'])('the size of a v2 key counts its value %j at the JSON-encoded length', (value) => {
-  expect(sizeOf({ path: '/1/a', value })).toBe(140 + Buffer.byteLength(JSON.stringify(value)));
-});
+it.each(['plain', '"', '\\', '\n', 'é€'])(
+  'the size of a v2 key counts its value %j at the JSON-encoded length',
+  (value) => {
+    expect(sizeOf({ path: '/1/a', value })).toBe(140 + Buffer.byteLength(JSON.stringify(value)));
+  },
+);
 
 it('the v2 store normalizes key paths as Go does', () => {
   const paths = ['', 'a', '/a/', '/a//b', '/a/./b', '/a/../..', '/a/.b'];

@@ -96,10 +96,13 @@ describe('an unknown subcommand', () => {
     }
   });
 
-  it.each(['', 'member', 'user', 'role', 'auth'])('makes the v2 etcdctl exit with 1 in the command group "%s"', async (group) => {
-    const words = [group, 'nosuch'].filter((word) => word !== '');
-    expect(await executeV2(words, { out() {}, err() {} })).toBe(1);
-  });
+  it.each(['', 'member', 'user', 'role', 'auth'])(
+    'makes the v2 etcdctl exit with 1 in the command group "%s"',
+    async (group) => {
+      const words = [group, 'nosuch'].filter((word) => word !== '');
+      expect(await executeV2(words, { out() {}, err() {} })).toBe(1);
+    },
+  );
 
   it.each(['', 'lab', 'lab patroni', 'gateway', 'grpc-proxy'])(
     'makes etcd-node exit with an error in the command group "%s"',
@@ -121,30 +124,33 @@ describe('an unknown subcommand', () => {
 });
 
 describe('migrate --to-etcd', () => {
-  it.each(['the backend', 'the WAL only'])('requires --force to drop v2 keys that are stored in %s', async (place) => {
-    const dataDir = newPath();
-    await (await startEtcd({ dataDir })).close();
-    const earlier = copyOf(join(dataDir, DB));
-    const first = await startEtcd({ dataDir, enableV2: true });
-    await v2(first.clientUrls.join(), 'PUT /keys/key?value=kept').finally(() => first.close());
-    if (place === 'the WAL only') {
-      rmSync(join(dataDir, DB), { recursive: true });
-      cpSync(earlier, join(dataDir, DB), { recursive: true });
-    }
-    rmSync(join(dataDir, `${DB}.digest`));
-    expect(await utl('migrate', '--to-etcd', dataDir)).toMatchObject({
-      code: 1,
-      stderr: expect.stringMatching(/v2 keys.*cluster version 3\.7.*--force/),
-    });
-    expect(readdirSync(join(dataDir, 'member/snap'))).toEqual(['db']);
-    const second = await startEtcd({ dataDir, enableV2: true });
-    const { text } = await v2(second.clientUrls.join(), 'GET /keys/key').finally(() =>
-      second.close(),
-    );
-    expect(text).toContain('kept');
-    expect(await utl('migrate', '--to-etcd', dataDir, '--force')).toMatchObject({
-      code: 0,
-      stderr: expect.stringContaining('without the v2 data'),
-    });
-  });
+  it.each(['the backend', 'the WAL only'])(
+    'requires --force to drop v2 keys that are stored in %s',
+    async (place) => {
+      const dataDir = newPath();
+      await (await startEtcd({ dataDir })).close();
+      const earlier = copyOf(join(dataDir, DB));
+      const first = await startEtcd({ dataDir, enableV2: true });
+      await v2(first.clientUrls.join(), 'PUT /keys/key?value=kept').finally(() => first.close());
+      if (place === 'the WAL only') {
+        rmSync(join(dataDir, DB), { recursive: true });
+        cpSync(earlier, join(dataDir, DB), { recursive: true });
+      }
+      rmSync(join(dataDir, `${DB}.digest`));
+      expect(await utl('migrate', '--to-etcd', dataDir)).toMatchObject({
+        code: 1,
+        stderr: expect.stringMatching(/v2 keys.*cluster version 3\.7.*--force/),
+      });
+      expect(readdirSync(join(dataDir, 'member/snap'))).toEqual(['db']);
+      const second = await startEtcd({ dataDir, enableV2: true });
+      const { text } = await v2(second.clientUrls.join(), 'GET /keys/key').finally(() =>
+        second.close(),
+      );
+      expect(text).toContain('kept');
+      expect(await utl('migrate', '--to-etcd', dataDir, '--force')).toMatchObject({
+        code: 0,
+        stderr: expect.stringContaining('without the v2 data'),
+      });
+    },
+  );
 });

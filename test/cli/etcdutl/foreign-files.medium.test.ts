@@ -69,7 +69,9 @@ it('a member follows symlinks to its data and WAL directories', async () => {
   ]);
 });
 
-it('a member refuses to listen on a Unix socket path that is a regular file, and keeps the file', async ({ skip }) => {
+it('a member refuses to listen on a Unix socket path that is a regular file, and keeps the file', async ({
+  skip,
+}) => {
   skip(!IS_POSIX);
   const path = newPath('socket');
   const check = plant(path);

@@ -307,22 +307,25 @@ describe('salvage of WAL entries that the backend has not applied', () => {
 describe('salvage with lost WAL entries', () => {
   const KINDS = 'key,lease,user,role,member,alarm,auth,v2 key,compaction,version'.split(',');
 
-  it.each(['on', 'off'])('reports every kind of state as uncertain if the WAL is missing and authentication is %s', async (auth) => {
-    const dataDir = newPath();
-    await live(dataDir, async ({ rpc }) => {
-      await rpc.userAdd({ name: 'root', options: { noPassword: true } });
-      await rpc.userGrantRole({ user: 'root', role: 'root' });
-      if (auth === 'on') await rpc.authEnable({});
-    });
-    rmSync(join(dataDir, 'member/wal'), { recursive: true });
-    expect((await outcome(dataDir)).listed).toEqual([
-      ...KINDS.map((kind) => `uncertain ${kind} null`),
-      'uncertain auth authEnabled',
-    ]);
-    expect((await utl('salvage', dataDir, newPath())).stdout).toContain(
-      `authentication is ${auth} in the snapshot, and may have been`,
-    );
-  });
+  it.each(['on', 'off'])(
+    'reports every kind of state as uncertain if the WAL is missing and authentication is %s',
+    async (auth) => {
+      const dataDir = newPath();
+      await live(dataDir, async ({ rpc }) => {
+        await rpc.userAdd({ name: 'root', options: { noPassword: true } });
+        await rpc.userGrantRole({ user: 'root', role: 'root' });
+        if (auth === 'on') await rpc.authEnable({});
+      });
+      rmSync(join(dataDir, 'member/wal'), { recursive: true });
+      expect((await outcome(dataDir)).listed).toEqual([
+        ...KINDS.map((kind) => `uncertain ${kind} null`),
+        'uncertain auth authEnabled',
+      ]);
+      expect((await utl('salvage', dataDir, newPath())).stdout).toContain(
+        `authentication is ${auth} in the snapshot, and may have been`,
+      );
+    },
+  );
 
   it('reports a compaction and a membership change after a damaged entry as uncertain', async () => {
     const dataDir = await restoredAfter(fill);

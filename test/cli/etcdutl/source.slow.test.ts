@@ -80,15 +80,18 @@ it('verify exits with 1 for damage and with 2 if it cannot check', async () => {
 });
 
 describe.runIf(isRoot)('as root', () => {
-  it.each(['defrag --data-dir', 'migrate --to-etcd'])('etcdutl %s preserves the owner of the data files', async (words) => {
-    const dataDir = copyOf(origin);
-    const paths = () => readdirSync(dataDir, { recursive: true, encoding: 'utf8' });
-    for (const path of paths()) chownSync(join(dataDir, path), OWNER, OWNER);
-    writeFileSync(join(dataDir, 'member/snap/notes'), 'of root');
-    expect((await utl(...words.split(' '), dataDir)).code).toBe(0);
-    const ofRoot = paths().filter((path) => statSync(join(dataDir, path)).uid !== OWNER);
-    expect(ofRoot).toEqual(['member/snap/notes']);
-  });
+  it.each(['defrag --data-dir', 'migrate --to-etcd'])(
+    'etcdutl %s preserves the owner of the data files',
+    async (words) => {
+      const dataDir = copyOf(origin);
+      const paths = () => readdirSync(dataDir, { recursive: true, encoding: 'utf8' });
+      for (const path of paths()) chownSync(join(dataDir, path), OWNER, OWNER);
+      writeFileSync(join(dataDir, 'member/snap/notes'), 'of root');
+      expect((await utl(...words.split(' '), dataDir)).code).toBe(0);
+      const ofRoot = paths().filter((path) => statSync(join(dataDir, path)).uid !== OWNER);
+      expect(ofRoot).toEqual(['member/snap/notes']);
+    },
+  );
 
   it.each([
     ['full', 'cat /dev/zero > "$V/filler" 2> /dev/null || true'],

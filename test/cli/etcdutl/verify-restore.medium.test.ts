@@ -169,13 +169,16 @@ describe('snapshot restore', () => {
     expect((await restored(dataDir)).keys).toEqual(dumps.get(LATEST));
   });
 
-  it.each([COMPACTED, 5, LEASED, 7, LATEST])('with --revision=%i restores the keys and leases as of that revision', async (revision) => {
-    expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({
-      keys: dumps.get(revision),
-      revision,
-      leases: revision === LEASED ? 1 : 0,
-    });
-  });
+  it.each([COMPACTED, 5, LEASED, 7, LATEST])(
+    'with --revision=%i restores the keys and leases as of that revision',
+    async (revision) => {
+      expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({
+        keys: dumps.get(revision),
+        revision,
+        leases: revision === LEASED ? 1 : 0,
+      });
+    },
+  );
 
   it("restores an earlier revision of a bbolt file, and adds --bump-revision to the file's latest revision", async () => {
     const dir = await copyOf();

@@ -131,17 +131,20 @@ it.each([3, 5])(
 it.each([
   ['the leader', 3, 0],
   ['its follower', 5, 1],
-])('a lease lasts its full TTL if it is renewed while the leader is firewalled (renewed at %s)', async (_, size, others) => {
-  for (const seed of SEEDS) {
-    const { cluster, leader, followers } = await started(seed, {}, size);
-    // The leader's quorum check may be due at any time.
-    await cluster.until(250 * seed);
-    new Refusals(cluster).firewall([leader, ...followers.slice(0, others)]);
-    await cluster.until(FIREWALL_MS);
-    expect(cluster.trace.counts.get('renewals by a replaced leader')).toBeGreaterThan(2);
-    expect(cluster.trace.counts.get('leases expired')).toBe(1);
-  }
-});
+])(
+  'a lease lasts its full TTL if it is renewed while the leader is firewalled (renewed at %s)',
+  async (_, size, others) => {
+    for (const seed of SEEDS) {
+      const { cluster, leader, followers } = await started(seed, {}, size);
+      // The leader's quorum check may be due at any time.
+      await cluster.until(250 * seed);
+      new Refusals(cluster).firewall([leader, ...followers.slice(0, others)]);
+      await cluster.until(FIREWALL_MS);
+      expect(cluster.trace.counts.get('renewals by a replaced leader')).toBeGreaterThan(2);
+      expect(cluster.trace.counts.get('leases expired')).toBe(1);
+    }
+  },
+);
 
 it('a replaced leader does not report a lease that its successor granted as missing', async () => {
   const { cluster, leader, followers } = await started(1);

@@ -90,12 +90,15 @@ it.each([
   ['random', 60],
   ['aimed', 10],
   ['operated', 10],
-] as const)('the simulation finds no failure with the first seeds of its %s mode', async (mode, last) => {
-  for (let seed = 1; seed <= last; seed++) {
-    const { failure } = await simulate(seed, MODES[mode].options);
-    if (failure !== null) throw new Error(`${mode} seed ${seed}`, { cause: failure });
-  }
-});
+] as const)(
+  'the simulation finds no failure with the first seeds of its %s mode',
+  async (mode, last) => {
+    for (let seed = 1; seed <= last; seed++) {
+      const { failure } = await simulate(seed, MODES[mode].options);
+      if (failure !== null) throw new Error(`${mode} seed ${seed}`, { cause: failure });
+    }
+  },
+);
 
 it('a healthy quorum serves while the other members have permanent faults', {
   timeout: TIMEOUT_MS,
@@ -149,7 +152,9 @@ it('simulated clusters survive targeted faults that drive them into every listed
   expect([...missing]).toEqual([]);
 });
 
-it("a simulated cluster loses no acknowledged write when members' disks are wiped", { timeout: TIMEOUT_MS }, async () => {
+it("a simulated cluster loses no acknowledged write when members' disks are wiped", {
+  timeout: TIMEOUT_MS,
+}, async () => {
   const missing = new Set([
     'disks emptied with cluster state new',
     'disks emptied with cluster state existing',

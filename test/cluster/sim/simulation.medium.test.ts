@@ -7,14 +7,17 @@ import { Cluster } from './cluster.ts';
 import { areEqual, simulate } from './simulation.ts';
 
 describe('a simulation', () => {
-  it.each([1, 2, 3, 4, 5, 8, 13])('gives the same trace when run twice with seed %d', async (seed) => {
-    const once = await simulate(seed);
-    expect(once.failure).toBeNull();
-    const again = await simulate(seed, { isVerbose: true });
-    expect(again.traceHash).toBe(once.traceHash);
-    expect(again.events).toBe(once.events);
-    expect(again.lines.length).toBeGreaterThan(100);
-  });
+  it.each([1, 2, 3, 4, 5, 8, 13])(
+    'gives the same trace when run twice with seed %d',
+    async (seed) => {
+      const once = await simulate(seed);
+      expect(once.failure).toBeNull();
+      const again = await simulate(seed, { isVerbose: true });
+      expect(again.traceHash).toBe(once.traceHash);
+      expect(again.events).toBe(once.events);
+      expect(again.lines.length).toBeGreaterThan(100);
+    },
+  );
 
   it('gives different traces for different seeds', async () => {
     const hashes = new Set<string>();

@@ -73,24 +73,28 @@ it.each([
   expect(exportsOf(ROOT, expression)).toHaveProperty('test', 'function');
 });
 
-it('the current type declarations keep the types and options of release 50064bc', TIMEOUT, async () => {
-  const release = await unpack('declarations');
-  symlinkSync(join(ROOT, 'node_modules'), join(release, 'node_modules'));
-  const reference = readFileSync(join(release, 'docs/api.md'), 'utf8');
-  const names = reference.match(/(?<=^(?:interface|type|class) )\w+/gm) ?? [];
-  expect(names).toHaveLength(50);
-  const report = compile(release, [
-    `none<Lost<typeof Old, typeof New, 'exports'>>();`,
-    ...names.map((name) => {
-      const type = name + (TYPE_ARGUMENTS[name] ?? '');
-      return `none<Lost<Old.${type}, New.${type}, '${name}'>>();`;
-    }),
-    // Catches an option that became required.
-    ...names
-      .filter((name) => /(Options|Fault)$/.test(name))
-      .map((name) => `({}) as { [K in keyof Old.${name}]: never } satisfies New.${name};`),
-    // A deliberate loss shows that the comparison works.
-    `none<Lost<Old.EtcdOptions, Omit<New.EtcdOptions, 'dataDir'>, 'control'>>();`,
-  ]);
-  expect(report.trim().split('\n')).toEqual([expect.stringContaining('"control.dataDir"')]);
-});
+it(
+  'the current type declarations keep the types and options of release 50064bc',
+  TIMEOUT,
+  async () => {
+    const release = await unpack('declarations');
+    symlinkSync(join(ROOT, 'node_modules'), join(release, 'node_modules'));
+    const reference = readFileSync(join(release, 'docs/api.md'), 'utf8');
+    const names = reference.match(/(?<=^(?:interface|type|class) )\w+/gm) ?? [];
+    expect(names).toHaveLength(50);
+    const report = compile(release, [
+      `none<Lost<typeof Old, typeof New, 'exports'>>();`,
+      ...names.map((name) => {
+        const type = name + (TYPE_ARGUMENTS[name] ?? '');
+        return `none<Lost<Old.${type}, New.${type}, '${name}'>>();`;
+      }),
+      // Catches an option that became required.
+      ...names
+        .filter((name) => /(Options|Fault)$/.test(name))
+        .map((name) => `({}) as { [K in keyof Old.${name}]: never } satisfies New.${name};`),
+      // A deliberate loss shows that the comparison works.
+      `none<Lost<Old.EtcdOptions, Omit<New.EtcdOptions, 'dataDir'>, 'control'>>();`,
+    ]);
+    expect(report.trim().split('\n')).toEqual([expect.stringContaining('"control.dataDir"')]);
+  },
+);

@@ -13,8 +13,10 @@ import { expectProgramsToRun, expectTestsToPass } from './suites.ts';
 const TIMEOUT = { timeout: 1_200_000 };
 const LONG = { ...TIMEOUT, tags: 'ci-long' };
 
-it.concurrent.for(RELEASES.slice(-1))('the current build passes the tests of release %s', LONG, (commit, { expect }) =>
-  expectTestsToPass(commit, expect),
+it.concurrent.for(RELEASES.slice(-1))(
+  'the current build passes the tests of release %s',
+  LONG,
+  (commit, { expect }) => expectTestsToPass(commit, expect),
 );
 
 it.concurrent.for(RELEASES.slice(-1))(
@@ -23,42 +25,46 @@ it.concurrent.for(RELEASES.slice(-1))(
   (commit, { expect }) => expectProgramsToRun(commit, expect),
 );
 
-it("the backward-compatibility check reports planted changes to a build's behaviour and types", LONG, async ({ expect }) => {
-  await using project = await projectOf('eefdbee');
-  await appendFile(
-    join(project.dir, 'dist/index.mjs'),
-    `\nconst first = await startEtcd();
+it(
+  "the backward-compatibility check reports planted changes to a build's behaviour and types",
+  LONG,
+  async ({ expect }) => {
+    await using project = await projectOf('eefdbee');
+    await appendFile(
+      join(project.dir, 'dist/index.mjs'),
+      `\nconst first = await startEtcd();
     first.client.constructor.prototype.get = async () => 'planted';
     await first.close();`,
-  );
-  const declarations = 'export declare function startEtcd(required: number): Promise<never>;';
-  await writeFile(join(project.dir, 'dist/esm/index.d.ts'), declarations);
-  await writeFile(
-    join(project.dir, 'test/idle.test.ts'),
-    `it.skip('skips'); it('leaks', () => void Promise.reject(new Error('planted')));`,
-  );
-  const files = ['test/stories.test.ts'];
-  const found = breaks(
-    [
-      ...(await compile(project, files)),
-      ...(await runExamples(project)),
-      ...(await runTests(project, [...files, 'test/idle.test.ts', 'test/missing.test.ts'])),
-    ],
-    [],
-  );
-  for (const expected of [
-    /^compiling the tests: test\/e2e\/projects\/stories.ts.* error TS/,
-    /^compiling the examples: examples\/README-1.mjs.* Expected 1 arguments/,
-    /^examples\/README-1.mjs: printed\nplanted\n/,
-    /^examples\/testing-3.mjs: Command failed.*AssertionError/s,
-    /^test\/stories.test.ts > .*planted/s,
-    /^test\/idle.test.ts > skips: skipped/,
-    /^outside a test: planted/,
-    /^test\/missing.test.ts: no test ran/,
-  ]) {
-    expect(found).toContainEqual(expect.stringMatching(expected));
-  }
-});
+    );
+    const declarations = 'export declare function startEtcd(required: number): Promise<never>;';
+    await writeFile(join(project.dir, 'dist/esm/index.d.ts'), declarations);
+    await writeFile(
+      join(project.dir, 'test/idle.test.ts'),
+      `it.skip('skips'); it('leaks', () => void Promise.reject(new Error('planted')));`,
+    );
+    const files = ['test/stories.test.ts'];
+    const found = breaks(
+      [
+        ...(await compile(project, files)),
+        ...(await runExamples(project)),
+        ...(await runTests(project, [...files, 'test/idle.test.ts', 'test/missing.test.ts'])),
+      ],
+      [],
+    );
+    for (const expected of [
+      /^compiling the tests: test\/e2e\/projects\/stories.ts.* error TS/,
+      /^compiling the examples: examples\/README-1.mjs.* Expected 1 arguments/,
+      /^examples\/README-1.mjs: printed\nplanted\n/,
+      /^examples\/testing-3.mjs: Command failed.*AssertionError/s,
+      /^test\/stories.test.ts > .*planted/s,
+      /^test\/idle.test.ts > skips: skipped/,
+      /^outside a test: planted/,
+      /^test\/missing.test.ts: no test ran/,
+    ]) {
+      expect(found).toContainEqual(expect.stringMatching(expected));
+    }
+  },
+);
 
 it.for(Object.entries(CONTRADICTIONS))(
   'each patch to the tests of release %s matches a change that the next release made to them',

@@ -36,8 +36,10 @@ const FOR_NPM = /^(HOME|ETCD_TEST_CACHE|NODE_EXTRA_CA_CERTS|npm_config_.*|(https
  */
 const TESTED = RELEASES.slice(0, IS_FULL ? -1 : 3);
 
-it.for(TESTED)('the current build passes the tests of release %s', { timeout: 1_200_000 }, (commit) =>
-  expectTestsToPass(commit, expect),
+it.for(TESTED)(
+  'the current build passes the tests of release %s',
+  { timeout: 1_200_000 },
+  (commit) => expectTestsToPass(commit, expect),
 );
 
 it.for(RELEASES.slice(0, -1))(
@@ -63,10 +65,13 @@ const SLOW_PARTS = [
   { commit: 'b4a94408', part: 'test kit', files: FOURTH_KIT.map(movedIn91097d9b), tests: 78 },
 ];
 
-it.for(SLOW_PARTS)('the $part tests of release $commit compile against the current build', async ({ commit, files }) => {
-  await using project = await projectOf(commit);
-  expect(breaks(await compile(project, files), [])).toEqual([]);
-});
+it.for(SLOW_PARTS)(
+  'the $part tests of release $commit compile against the current build',
+  async ({ commit, files }) => {
+    await using project = await projectOf(commit);
+    expect(breaks(await compile(project, files), [])).toEqual([]);
+  },
+);
 
 const RUN_PARTS = SLOW_PARTS.filter(({ commit }) => IS_FULL || commit === NEWEST_RELEASE);
 

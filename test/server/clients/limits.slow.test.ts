@@ -338,7 +338,9 @@ function check({ on, lowered = {}, test }: Limit): void {
   }
 }
 
-describe.each(Object.entries(LIMITS))('the limit "%s" is enforced over the transport', (_, limit) => check(limit));
+describe.each(Object.entries(LIMITS))('the limit "%s" is enforced over the transport', (_, limit) =>
+  check(limit),
+);
 
 describe('the limit on HTTP/2 streams across all connections is enforced over the transport', () =>
   check({

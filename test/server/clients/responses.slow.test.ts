@@ -125,22 +125,26 @@ describe('a large read', () => {
     await expectWhole(call, LARGE_BYTES);
   });
 
-  on(unary, 'fails if its deadline passes while it waits for response memory', async ({ member, connect, transport }) => {
-    await member.put(transport, 'k', 'v'.repeat(100_000));
-    const free = fill(VALUES);
-    const headers = { 'grpc-timeout': '100m', 'content-type': 'application/grpc' };
-    const client = await connect();
-    const call =
-      transport.api === 'gRPC'
-        ? client.http(`POST ${KV.Range.path}`, '\0\0\0\0\x03\n\x01k', headers)
-        : client.http('POST /v3/kv/range', '{"key":"aw=="}', { 'grpc-timeout': '100m' });
-    await until(() => call.outcome !== null);
-    expect([call.outcome, responseMemory.waiting]).toEqual([
-      transport.api === 'gRPC' ? 'broken' : '504',
-      0,
-    ]);
-    free();
-  });
+  on(
+    unary,
+    'fails if its deadline passes while it waits for response memory',
+    async ({ member, connect, transport }) => {
+      await member.put(transport, 'k', 'v'.repeat(100_000));
+      const free = fill(VALUES);
+      const headers = { 'grpc-timeout': '100m', 'content-type': 'application/grpc' };
+      const client = await connect();
+      const call =
+        transport.api === 'gRPC'
+          ? client.http(`POST ${KV.Range.path}`, '\0\0\0\0\x03\n\x01k', headers)
+          : client.http('POST /v3/kv/range', '{"key":"aw=="}', { 'grpc-timeout': '100m' });
+      await until(() => call.outcome !== null);
+      expect([call.outcome, responseMemory.waiting]).toEqual([
+        transport.api === 'gRPC' ? 'broken' : '504',
+        0,
+      ]);
+      free();
+    },
+  );
 
   on(
     grpc,
@@ -231,30 +235,38 @@ describe('with clients that read slowly or pause', () => {
 });
 
 describe('a write that returns large values', () => {
-  alone(unary, 'waits for response memory before it is applied', async ({ member, connect, transport }) => {
-    await member.putLarge([transport.api]);
-    const free = fill(LISTS);
-    const call = (await connect()).rpc(KV.DeleteRange, { ...LARGE, prev_kv: true });
-    await waiting(1);
-    const count = () => member.ask('POST /v3/kv/range', { ...LARGE, count_only: true });
-    expect(await count()).toContain('"count":"7"');
-    free();
-    await expectWhole(call, LARGE_BYTES);
-    expect(await count()).not.toContain('count');
-  });
+  alone(
+    unary,
+    'waits for response memory before it is applied',
+    async ({ member, connect, transport }) => {
+      await member.putLarge([transport.api]);
+      const free = fill(LISTS);
+      const call = (await connect()).rpc(KV.DeleteRange, { ...LARGE, prev_kv: true });
+      await waiting(1);
+      const count = () => member.ask('POST /v3/kv/range', { ...LARGE, count_only: true });
+      expect(await count()).toContain('"count":"7"');
+      free();
+      await expectWhole(call, LARGE_BYTES);
+      expect(await count()).not.toContain('count');
+    },
+  );
 
-  on(unary, 'is not reset when its client stalls, even if other calls wait for memory', async ({ connect }) => {
-    const client = await connect();
-    const success = [{ request_put: { key: 'aw==' } }, { request_range: LARGE }];
-    const write = await stall(client, () => client.rpc(KV.Txn, { success }));
-    const free = fill(LISTS);
-    (await connect()).read();
-    await waiting(1);
-    pass(5 * limits.responseStallMs);
-    client.wire.tcp.resume();
-    await expectWhole(write, LARGE_BYTES);
-    free();
-  });
+  on(
+    unary,
+    'is not reset when its client stalls, even if other calls wait for memory',
+    async ({ connect }) => {
+      const client = await connect();
+      const success = [{ request_put: { key: 'aw==' } }, { request_range: LARGE }];
+      const write = await stall(client, () => client.rpc(KV.Txn, { success }));
+      const free = fill(LISTS);
+      (await connect()).read();
+      await waiting(1);
+      pass(5 * limits.responseStallMs);
+      client.wire.tcp.resume();
+      await expectWhole(write, LARGE_BYTES);
+      free();
+    },
+  );
 });
 
 describe('while other clients fill every response budget', () => {
@@ -283,31 +295,35 @@ describe('while other clients fill every response budget', () => {
     },
   );
 
-  alone(grpc, 'a prev_kv watcher of small values does not wait behind large responses', async ({ member, connect }) => {
-    const client = connectClient(`127.0.0.1:${member.port}`);
-    const keys = Array.from({ length: 1000 }, (_, i) => `deleted/${i}`);
-    const puts = await Promise.all(keys.map((key) => client.put(key, 'v'.repeat(SMALL))));
-    await Promise.all(keys.map((key) => client.delete(key)));
-    await client.close();
-    const start_revision = Math.max(...puts.map(({ revision }) => revision)) + 1;
-    const watch = {
-      key: btoa('deleted/'),
-      range_end: btoa('deleted0'),
-      start_revision,
-      prev_kv: true,
-    };
-    for (const sizes of [[HUGE], [VALUES, LISTS, HUGE]]) {
-      const free = fill(...sizes);
-      const call = (await connect()).rpc(Watch.Watch, { create_request: watch });
-      let events = 0;
-      call.onText = (text) => {
-        events += text.split('"prev_kv"').length - 1;
+  alone(
+    grpc,
+    'a prev_kv watcher of small values does not wait behind large responses',
+    async ({ member, connect }) => {
+      const client = connectClient(`127.0.0.1:${member.port}`);
+      const keys = Array.from({ length: 1000 }, (_, i) => `deleted/${i}`);
+      const puts = await Promise.all(keys.map((key) => client.put(key, 'v'.repeat(SMALL))));
+      await Promise.all(keys.map((key) => client.delete(key)));
+      await client.close();
+      const start_revision = Math.max(...puts.map(({ revision }) => revision)) + 1;
+      const watch = {
+        key: btoa('deleted/'),
+        range_end: btoa('deleted0'),
+        start_revision,
+        prev_kv: true,
       };
-      await until(() => events === keys.length || responseMemory.waiting > 0);
-      expect(events).toBe(keys.length);
-      free();
-    }
-  });
+      for (const sizes of [[HUGE], [VALUES, LISTS, HUGE]]) {
+        const free = fill(...sizes);
+        const call = (await connect()).rpc(Watch.Watch, { create_request: watch });
+        let events = 0;
+        call.onText = (text) => {
+          events += text.split('"prev_kv"').length - 1;
+        };
+        await until(() => events === keys.length || responseMemory.waiting > 0);
+        expect(events).toBe(keys.length);
+        free();
+      }
+    },
+  );
 
   alone(v3, 'a watcher catches up in small responses', async ({ member, connect, transport }) => {
     const written = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(1000));
@@ -434,20 +450,24 @@ describe('a client that has stopped reading', () => {
     },
   );
 
-  on(v3, 'shares the memory of its buffered events with other watchers', async ({ member, connect, transport }) => {
-    for (let id = 0; id < 8; id++) {
-      const client = await connect();
-      const call = client.watch(id);
-      await until(() => call.hasBegun);
-      client.wire.tcp.pause();
-    }
-    withLimits({ streamBufferedBytesMax: 4 * MIB, streamTightBytesMax: 4 * MIB });
-    for (let i = 0; i < 10; i++) await member.put(transport, 'watched', `${i}`.repeat(1e6));
-    expect(responseMemory.bytes).toBeGreaterThan(3e6);
-    // Each watcher has about 4 MiB, and the JSON of all the values has 13 MiB.
-    expect(responseMemory.bytes).toBeLessThan(14 * MIB);
-    await waiting(0);
-  });
+  on(
+    v3,
+    'shares the memory of its buffered events with other watchers',
+    async ({ member, connect, transport }) => {
+      for (let id = 0; id < 8; id++) {
+        const client = await connect();
+        const call = client.watch(id);
+        await until(() => call.hasBegun);
+        client.wire.tcp.pause();
+      }
+      withLimits({ streamBufferedBytesMax: 4 * MIB, streamTightBytesMax: 4 * MIB });
+      for (let i = 0; i < 10; i++) await member.put(transport, 'watched', `${i}`.repeat(1e6));
+      expect(responseMemory.bytes).toBeGreaterThan(3e6);
+      // Each watcher has about 4 MiB, and the JSON of all the values has 13 MiB.
+      expect(responseMemory.bytes).toBeLessThan(14 * MIB);
+      await waiting(0);
+    },
+  );
 
   on(
     grpc,
@@ -467,13 +487,17 @@ describe('a client that has stopped reading', () => {
     },
   );
 
-  on(grpc, 'gets "too many requests" if responses to its watch requests pile up', async ({ connect }) => {
-    withLimits({ streamBufferedBytesMax: 0, watchesPerStreamMax: 10 });
-    const refused = { create_request: { start_revision: -1 } };
-    const call = (await connect()).rpc(Watch.Watch, ...Array(2000).fill(refused));
-    await until(() => call.outcome !== null);
-    expect(call.outcome).toContain('too many requests');
-  });
+  on(
+    grpc,
+    'gets "too many requests" if responses to its watch requests pile up',
+    async ({ connect }) => {
+      withLimits({ streamBufferedBytesMax: 0, watchesPerStreamMax: 10 });
+      const refused = { create_request: { start_revision: -1 } };
+      const call = (await connect()).rpc(Watch.Watch, ...Array(2000).fill(refused));
+      await until(() => call.outcome !== null);
+      expect(call.outcome).toContain('too many requests');
+    },
+  );
 });
 
 it('grpc-proxy delays reads and events while its response budget is full', async () => {

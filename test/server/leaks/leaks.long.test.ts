@@ -59,9 +59,13 @@ it.for(Object.keys(OPERATIONS) as (keyof typeof OPERATIONS)[])(
   },
 );
 
-it('the leak detector reports a planted leak of each resource, and names the operation', TIMEOUT, async () => {
-  const found = await leaksOf('accepted handshakes', true);
-  for (const resource of Object.keys(NOISE)) {
-    expect(found.join('\n')).toContain(`accepted handshakes: ${resource} of m0 +`);
-  }
-});
+it(
+  'the leak detector reports a planted leak of each resource, and names the operation',
+  TIMEOUT,
+  async () => {
+    const found = await leaksOf('accepted handshakes', true);
+    for (const resource of Object.keys(NOISE)) {
+      expect(found.join('\n')).toContain(`accepted handshakes: ${resource} of m0 +`);
+    }
+  },
+);

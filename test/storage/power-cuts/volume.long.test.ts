@@ -8,15 +8,18 @@ onEachFileSystem(() => {
   it.each([
     ['sync b', 'sync /b'],
     ['unlink "$0/a"', 'unlink /a'],
-  ])('a simulated power cut at the command "%s" keeps synced data and loses unsynced data', async (last, cut) => {
-    const script = `cd "$0"; echo kept >a; sync a .; echo lost >b; exec ${last}`;
-    const shell = volume.spawnToCut(['sh', '-c', script, volume.path], { from: '.' }, 3);
-    expect((await shell.end()).signal).toBe('SIGKILL');
-    expect(await volume.powerCycle()).toEqual({ calls: ['sync /a', 'sync /', cut], cut });
-    const [a, b] = [volume.outside('a'), volume.outside('b')];
-    expect(readFileSync(a, 'utf8')).toBe('kept\n');
-    expect(existsSync(b) ? readFileSync(b, 'utf8') : '').not.toContain('lost');
-  });
+  ])(
+    'a simulated power cut at the command "%s" keeps synced data and loses unsynced data',
+    async (last, cut) => {
+      const script = `cd "$0"; echo kept >a; sync a .; echo lost >b; exec ${last}`;
+      const shell = volume.spawnToCut(['sh', '-c', script, volume.path], { from: '.' }, 3);
+      expect((await shell.end()).signal).toBe('SIGKILL');
+      expect(await volume.powerCycle()).toEqual({ calls: ['sync /a', 'sync /', cut], cut });
+      const [a, b] = [volume.outside('a'), volume.outside('b')];
+      expect(readFileSync(a, 'utf8')).toBe('kept\n');
+      expect(existsSync(b) ? readFileSync(b, 'utf8') : '').not.toContain('lost');
+    },
+  );
 
   // Both targets are mounts of this test, so a broken guard could harm nothing else.
   it("the power-cut helper refuses to cut the power of any file system but the test's own image", async () => {

@@ -101,11 +101,14 @@ async function rawServer(bytes: Buffer, options: Partial<ChannelOptions> = {}) {
 }
 
 describe('gRPC calls', () => {
-  it.each([0, 1, 16_379, 16_380, 3 * WINDOW_BYTES])('send and receive a message of %i bytes', async (bytes) => {
-    const channel = await connected(echo, { settings: { initialWindowSize: 20_000 } });
-    const request = Buffer.alloc(bytes, 'abcdefg');
-    expect(request.equals(await call(channel, request))).toBe(true);
-  });
+  it.each([0, 1, 16_379, 16_380, 3 * WINDOW_BYTES])(
+    'send and receive a message of %i bytes',
+    async (bytes) => {
+      const channel = await connected(echo, { settings: { initialWindowSize: 20_000 } });
+      const request = Buffer.alloc(bytes, 'abcdefg');
+      expect(request.equals(await call(channel, request))).toBe(true);
+    },
+  );
 
   it('succeed with HTTP/2 padding, a header table of size 0, and headers that span several frames', async () => {
     const token = 't'.repeat(40_000);
@@ -235,12 +238,15 @@ describe('the connection', () => {
     await expect(first).rejects.toMatchObject(lost('prior goaway: code: NO_ERROR'));
   });
 
-  it.each(RESPONSES)('gives a call the expected gRPC status for the server response: $name', async ({ frames, ending, ours }) => {
-    const server = await scriptedServer(frames, ending);
-    const channel = channelTo(server.endpoint);
-    await channel.connect();
-    expect(await call(channel).then(() => 'OK', statusText)).toContain(ours);
-  });
+  it.each(RESPONSES)(
+    'gives a call the expected gRPC status for the server response: $name',
+    async ({ frames, ending, ours }) => {
+      const server = await scriptedServer(frames, ending);
+      const channel = channelTo(server.endpoint);
+      await channel.connect();
+      expect(await call(channel).then(() => 'OK', statusText)).toContain(ours);
+    },
+  );
 
   it('sends GOAWAY with the reason for closing', async () => {
     const server = await scriptedServer([frame(6, 0, 0)]);

@@ -25,13 +25,16 @@ it('the configuration check reports no problem for valid files, or for a file wi
   expect(readingsOf(clusterOf({ bootstrap: { dcs: { ttl: 30 } } }))).toEqual([]);
 });
 
-it.each(DEFECT_CASES)('the configuration check reports a violation of $rule without revealing a password', (defect) => {
-  const files = filesWith(defect).slice(defect.rule === 'standby-cluster' ? 1 : 0);
-  expect(rulesOf(files, 'failed')).toContain(defect.rule);
-  expect(JSON.stringify(readingsOf(clusterOf(...files)))).not.toMatch(/secret-|api:/);
-  // One file is enough if all nodes have the defect.
-  if (defect.b === undefined) expect(rulesOf(files.slice(1), 'failed')).toContain(defect.rule);
-});
+it.each(DEFECT_CASES)(
+  'the configuration check reports a violation of $rule without revealing a password',
+  (defect) => {
+    const files = filesWith(defect).slice(defect.rule === 'standby-cluster' ? 1 : 0);
+    expect(rulesOf(files, 'failed')).toContain(defect.rule);
+    expect(JSON.stringify(readingsOf(clusterOf(...files)))).not.toMatch(/secret-|api:/);
+    // One file is enough if all nodes have the defect.
+    if (defect.b === undefined) expect(rulesOf(files.slice(1), 'failed')).toContain(defect.rule);
+  },
+);
 
 it.each<[string, Settings]>([
   ['command', { 'postgresql.pre_promote': '/fence' }],
@@ -65,12 +68,15 @@ it.each<[string, Settings]>([
   ['restapi-allowlist', { 'restapi.allowlist': ['db.example.org'] }],
   ['no-address', { 'restapi.connect_address': null }],
   ['slot-database', { ...WITH_SLOT, 'bootstrap.dcs.slots.feed.plugin': 'wal2json' }],
-])('the configuration check reports its rule "%s" as conditional for the Patroni settings %j', (rule, both) => {
-  const files = filesWith({ both });
-  expect(rulesOf(files, 'conditional')).toContain(rule);
-  expect(rulesOf(files, 'failed')).toEqual([]);
-  expect(rulesOf(files, 'conditional', true)).not.toContain('command');
-});
+])(
+  'the configuration check reports its rule "%s" as conditional for the Patroni settings %j',
+  (rule, both) => {
+    const files = filesWith({ both });
+    expect(rulesOf(files, 'conditional')).toContain(rule);
+    expect(rulesOf(files, 'failed')).toEqual([]);
+    expect(rulesOf(files, 'conditional', true)).not.toContain('command');
+  },
+);
 
 it('a failover result carries the caveat that a configured restore_command can stop the standbys', () => {
   const readings = readingsOf(
@@ -142,7 +148,10 @@ it('a failure test that passed in the lab is reported as failed if the files tur
 it.each([
   ['/tmp, .', ['socket']],
   ['/tmp, .., @name', []],
-])('the check flags unix_socket_directories only if it includes the data directory (value: %s)', (directories, ids) => {
-  const both = { 'postgresql.parameters.unix_socket_directories': directories };
-  expect(readingsOf(clusterOf(...filesWith({ both }))).map(({ id }) => id)).toEqual(ids);
-});
+])(
+  'the check flags unix_socket_directories only if it includes the data directory (value: %s)',
+  (directories, ids) => {
+    const both = { 'postgresql.parameters.unix_socket_directories': directories };
+    expect(readingsOf(clusterOf(...filesWith({ both }))).map(({ id }) => id)).toEqual(ids);
+  },
+);

@@ -85,10 +85,13 @@ it.each([
   ['node-crash', STRICT, {}, 'synchronous_mode_strict: false'],
   ['node-crash', STRICT, { nodes: 2 }, /^- --nodes 2\n\+ --nodes 3$/],
   ['site-loss-dc1', {}, { sites: '2' }, '+ --sites dc1=pg1,etcd1/dc2=pg2,etcd2/witness=pg3,etcd3'],
-])('the check proposes a fix if writes do not resume after %s (settings: %j, lab options: %j)', (name, own, options, line) => {
-  const trial = trialOf(name, FAILOVER, { resumes: false, settings: { ...SETTINGS, ...own } });
-  expect(plan([trial], {}, options).advice.diff).toMatch(line);
-});
+])(
+  'the check proposes a fix if writes do not resume after %s (settings: %j, lab options: %j)',
+  (name, own, options, line) => {
+    const trial = trialOf(name, FAILOVER, { resumes: false, settings: { ...SETTINGS, ...own } });
+    expect(plan([trial], {}, options).advice.diff).toMatch(line);
+  },
+);
 
 /** A partition after which the old primary stays out. */
 function withoutRejoin(given: Partial<Observation>): Trial {
@@ -114,18 +117,21 @@ it('the check does not propose to delete the data of a node that cannot be rewou
 it.each([
   ['.', '/var/run/postgresql'],
   ['/pg/data, /pg/data-sockets', '/pg/data-sockets'],
-])('the check proposes changing unix_socket_directories from "%s" to "%s" if a socket breaks pg_rewind', (from, to) => {
-  const postgresql = { data_dir: '/pg/data', parameters: { unix_socket_directories: from } };
-  const rebuilt = [{ node: 'pg1', cause: SOCKET }];
-  for (const trial of [
-    withoutRejoin({ evidence: { ...NO_EVIDENCE, rewindError: SOCKET } }),
-    trialOf('partition', FAILOVER, { evidence: { ...NO_EVIDENCE, rebuilt } }),
-  ]) {
-    expect(trial.checks[3]?.observed).toContain('because unix_socket_directories');
-    const { parts } = plan([trial], { postgresql }).advice;
-    expect(parts).toMatchObject([{ change: `unix_socket_directories: ${to}` }]);
-  }
-});
+])(
+  'the check proposes changing unix_socket_directories from "%s" to "%s" if a socket breaks pg_rewind',
+  (from, to) => {
+    const postgresql = { data_dir: '/pg/data', parameters: { unix_socket_directories: from } };
+    const rebuilt = [{ node: 'pg1', cause: SOCKET }];
+    for (const trial of [
+      withoutRejoin({ evidence: { ...NO_EVIDENCE, rewindError: SOCKET } }),
+      trialOf('partition', FAILOVER, { evidence: { ...NO_EVIDENCE, rebuilt } }),
+    ]) {
+      expect(trial.checks[3]?.observed).toContain('because unix_socket_directories');
+      const { parts } = plan([trial], { postgresql }).advice;
+      expect(parts).toMatchObject([{ change: `unix_socket_directories: ${to}` }]);
+    }
+  },
+);
 
 it('the check proposes no configuration change for a scenario that passed', () => {
   expect(planAdvice([trialOf('node-crash', FAILOVER)], subjectOf({}, {}))).toBe(null);
@@ -157,10 +163,13 @@ it.each([
   ['pause: false', FAILOVER, {}, { bootstrap: { dcs: { pause: true } } }],
   ['nosync: false', FAILOVER, { synchronous_mode: true }, { tags: { nosync: true } }],
   ['maximum_lag_on_failover: 1048576', FAILOVER, { maximum_lag_on_failover: 1 }, {}],
-] as const)('the check proposes %s if the network partition scenario fails', (line, phases, own, file) => {
-  const given = { resumes: phases === SPLIT, settings: { ...SETTINGS, ...own } };
-  expect(plan([trialOf('partition', phases, given)], file).advice.diff).toContain(line);
-});
+] as const)(
+  'the check proposes %s if the network partition scenario fails',
+  (line, phases, own, file) => {
+    const given = { resumes: phases === SPLIT, settings: { ...SETTINGS, ...own } };
+    expect(plan([trialOf('partition', phases, given)], file).advice.diff).toContain(line);
+  },
+);
 
 it("the check proposes a synchronous standby outside the primary's site", () => {
   const given = { resumes: false, settings: { ...SETTINGS, synchronous_mode: true } };

@@ -47,10 +47,13 @@ it.each<[Settings, string[]]>([
   [{ 'restapi.allowlist': [A, '10.0.0.77', '10.0.0.99'] }, [A, '10.0.0.77', '10.0.0.99']],
   [{ 'etcd3.hosts': `${A},10.0.0.50,10.0.0.60` }, [A, '10.0.0.50', '10.0.0.60']],
   [{ 'etcd3.hosts': `${B},10.0.0.3,10.0.0.4` }, [A, '10.0.0.5', '10.0.0.6']],
-])("the sandbox infers the other nodes' addresses from one node's file with the settings %j", (values, addresses) => {
-  expect(addressesOf(single(values))).toEqual(addresses);
-  expect(idsOf(single(values))).toContain('addresses');
-});
+])(
+  "the sandbox infers the other nodes' addresses from one node's file with the settings %j",
+  (values, addresses) => {
+    expect(addressesOf(single(values))).toEqual(addresses);
+    expect(idsOf(single(values))).toContain('addresses');
+  },
+);
 
 it('the sandbox adds the first node to a copied pg_hba that lists only the other nodes', () => {
   const { machines } = layoutOf(single({ 'postgresql.pg_hba': only(`${B}/32`) }), { nodes: 2 });
@@ -153,9 +156,12 @@ it.each<[Settings, string[]]>([
   [{ 'postgresql.authentication.replication.sslcrl': '/crl' }, ['login-tls']],
   [{ 'postgresql.before_stop': '/stop' }, ['before_stop']],
   [{ 'log.dir': '/log', 'bootstrap.post_init': '/init' }, []],
-])('the sandbox reports caveats only for settings that it cannot reproduce (settings: %j)', (b, ids) => {
-  expect(idsOf(clusterOf(...filesWith({ b })))).toEqual(ids);
-});
+])(
+  'the sandbox reports caveats only for settings that it cannot reproduce (settings: %j)',
+  (b, ids) => {
+    expect(idsOf(clusterOf(...filesWith({ b })))).toEqual(ids);
+  },
+);
 
 it.each<[string, object, string[]]>([
   [`${A},${B},witness`, {}, []],
@@ -173,9 +179,12 @@ it.each<[Settings, string[]]>([
   [{ bin_dir: '/usr/pgsql-17/bin' }, ['postgres-version']],
   [{ bin_dir: '/usr/pgsql-15/bin', parameters: { shared_buffers: '64GB' } }, []],
   [{ parameters: { shared_preload_libraries: 'absent' } }, ['machine']],
-])('the sandbox reports a caveat only if the PostgreSQL version or a library is missing (settings: %j)', (postgresql, ids) => {
-  const machine = { libraries: [], locales: [], postgresMajor: 15, buffersBytesMax: 2 ** 27 };
-  const host = Object({ machine, programs: { binDir: '/bin' }, versions: { patroni: '4.1.5' } });
-  const cluster = clusterOf(...filesWith({ both: { postgresql } }));
-  expect(layoutOf(cluster, { nodes: 2 }, false, host).readings.map(({ id }) => id)).toEqual(ids);
-});
+])(
+  'the sandbox reports a caveat only if the PostgreSQL version or a library is missing (settings: %j)',
+  (postgresql, ids) => {
+    const machine = { libraries: [], locales: [], postgresMajor: 15, buffersBytesMax: 2 ** 27 };
+    const host = Object({ machine, programs: { binDir: '/bin' }, versions: { patroni: '4.1.5' } });
+    const cluster = clusterOf(...filesWith({ both: { postgresql } }));
+    expect(layoutOf(cluster, { nodes: 2 }, false, host).readings.map(({ id }) => id)).toEqual(ids);
+  },
+);

@@ -50,27 +50,36 @@ it('the check fails a cluster in strict synchronous mode that acknowledges a com
 it.each([
   [true, 'PASS'],
   [false, 'ERROR'],
-])('blocked writes in strict synchronous mode pass the check only if a primary exists (has primary: %s)', (hasPrimary, label) => {
-  const settings = { ...SETTINGS, synchronous_mode_strict: true };
-  const given = { settings, hasPrimary, resumes: false, repairedMs: 19_000 };
-  expect(labelOf(trialOf('standby-loss', FAILOVER, given))).toBe(label);
-});
+])(
+  'blocked writes in strict synchronous mode pass the check only if a primary exists (has primary: %s)',
+  (hasPrimary, label) => {
+    const settings = { ...SETTINGS, synchronous_mode_strict: true };
+    const given = { settings, hasPrimary, resumes: false, repairedMs: 19_000 };
+    expect(labelOf(trialOf('standby-loss', FAILOVER, given))).toBe(label);
+  },
+);
 
 it.each([
   [false, []],
   [true, ['no-wal']],
-])('the rejoin result carries a caveat only if the scenario skipped writing extra WAL (skipped: %s)', (skippedWal, ids) => {
-  expect(trialOf('standby-loss', STEADY, { skippedWal }).checks[3]?.conditionIds).toEqual(ids);
-});
+])(
+  'the rejoin result carries a caveat only if the scenario skipped writing extra WAL (skipped: %s)',
+  (skippedWal, ids) => {
+    expect(trialOf('standby-loss', STEADY, { skippedWal }).checks[3]?.conditionIds).toEqual(ids);
+  },
+);
 
 it.each([
   [0, 'crash pg2,kill pg3'],
   [1, 'crash pg2,kill pg3'],
   [2, 'crash pg2,crash pg3'],
-])('if etcd tolerates the loss of %i machines, the standby-loss scenario runs the steps "%s"', (spare, steps) => {
-  const failure = failuresOf(namesOf({}), false).find(({ name }) => name === 'standby-loss');
-  expect(failure?.steps(['pg2', 'pg3'], ({ length }) => length <= spare).join()).toBe(steps);
-});
+])(
+  'if etcd tolerates the loss of %i machines, the standby-loss scenario runs the steps "%s"',
+  (spare, steps) => {
+    const failure = failuresOf(namesOf({}), false).find(({ name }) => name === 'standby-loss');
+    expect(failure?.steps(['pg2', 'pg3'], ({ length }) => length <= spare).join()).toBe(steps);
+  },
+);
 
 it('the check detects a busy machine from repeated timer delays or a slow query', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
@@ -112,19 +121,25 @@ it('a cluster does not count as recovered if the old primary keeps that role lon
 it.each([
   [{ isWritable: false }, 'passed passed failed passed'],
   [{ lost: { unknown: 'unreadable' } }, 'unknown passed passed passed'],
-])('a scenario does not pass if writes through HAProxy have the result %j, although direct writes pass', (own, statuses) => {
-  const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
-  const verdict = { ...good, clients: { haproxy: { ...good, ...own } } };
-  expect(statusesOf(trialOf('node-crash', FAILOVER, { verdict }))).toBe(statuses);
-});
+])(
+  'a scenario does not pass if writes through HAProxy have the result %j, although direct writes pass',
+  (own, statuses) => {
+    const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
+    const verdict = { ...good, clients: { haproxy: { ...good, ...own } } };
+    expect(statusesOf(trialOf('node-crash', FAILOVER, { verdict }))).toBe(statuses);
+  },
+);
 
 it.each([
   [25_000, /^until repaired$/],
   [35_000, /^for \d/],
-])("the report shows a split brain's duration only if it ended before the fault was healed (at %i ms)", (atMs, figure) => {
-  const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
-  expect(tablesOf({ failures: [trial], advice: [] }).before[0]?.cells[1]?.text).toMatch(figure);
-});
+])(
+  "the report shows a split brain's duration only if it ended before the fault was healed (at %i ms)",
+  (atMs, figure) => {
+    const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
+    expect(tablesOf({ failures: [trial], advice: [] }).before[0]?.cells[1]?.text).toMatch(figure);
+  },
+);
 
 it('results mention that the lab substituted the DCS, emulated the watchdog or replaced pg_hba', () => {
   const overrides = { consul: {}, watchdog: { mode: 'required' }, postgresql: { pg_hba: [] } };
@@ -198,10 +213,13 @@ it.each([
   ['partition', 25, 'PASS'],
   ['node-crash', 25, 'FAIL'],
   ['node-crash', 30, 'PASS'],
-])('10 s of downtime in the %s scenario, with a limit of %i s, is labelled %s', (name, budget, label) => {
-  const demands = { ...DEMANDS, maxDowntimeMs: budget * 1000 };
-  expect(labelOf(trialOf(name, FAILOVER, { demands }))).toBe(label);
-});
+])(
+  '10 s of downtime in the %s scenario, with a limit of %i s, is labelled %s',
+  (name, budget, label) => {
+    const demands = { ...DEMANDS, maxDowntimeMs: budget * 1000 };
+    expect(labelOf(trialOf(name, FAILOVER, { demands }))).toBe(label);
+  },
+);
 
 it('the report mentions asynchronous replication without adding a footnote mark to any table cell', () => {
   const { before, notes } = tablesOf({ failures: [trialOf('partition', SPLIT)], advice: [] });
@@ -274,19 +292,22 @@ it.each([
   ['node-crash', 'pg1 etcd1 etcd2', { losesDcs: true }],
   ['partition', 'pg1 etcd1 etcd2', { course: 'lasting' }],
   ['site-loss-dc1', 'pg1 pg3 etcd1 etcd3', {}],
-])('the expectations of the %s scenario account for whether losing %s breaks the etcd quorum', (name, gone, change) => {
-  const names = namesOf({ sites: '2' });
-  const failure = must(
-    failuresOf(names, false).find((one) => one.name === name),
-    'a failure',
-  );
-  const description = expect.any(String);
-  expect(withQuorumLoss(failure, gone.split(' '), names)).toEqual({
-    ...failure,
-    ...change,
-    description,
-  });
-});
+])(
+  'the expectations of the %s scenario account for whether losing %s breaks the etcd quorum',
+  (name, gone, change) => {
+    const names = namesOf({ sites: '2' });
+    const failure = must(
+      failuresOf(names, false).find((one) => one.name === name),
+      'a failure',
+    );
+    const description = expect.any(String);
+    expect(withQuorumLoss(failure, gone.split(' '), names)).toEqual({
+      ...failure,
+      ...change,
+      description,
+    });
+  },
+);
 
 it.each([
   [{ pre_promote: '/fence' }, 'failed unknown unknown passed'],

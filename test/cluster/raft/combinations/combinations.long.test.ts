@@ -37,32 +37,41 @@ async function expectStuckUpstreamToo(cases: readonly Case[]): Promise<void> {
 
 type Members = Pick<Shape, 'members' | 'last'>;
 
-describe.each([false, true])('a connected, working majority commits despite faults (refused connections: %s)', LIMIT, (refuses) => {
-  const stuckOf = (shape: Members) => stuck(casesOf({ ...shape, refuses, preVote: true }));
+describe.each([false, true])(
+  'a connected, working majority commits despite faults (refused connections: %s)',
+  LIMIT,
+  (refuses) => {
+    const stuckOf = (shape: Members) => stuck(casesOf({ ...shape, refuses, preVote: true }));
 
-  it.each<Members>([
-    { members: 3 },
-    { members: 3, last: 'lagging' },
-    { members: 3, last: 'learner' },
-    { members: 3, last: 'recovering' },
-    { members: 4, last: 'learner' },
-  ])('in the cluster configuration %j', (shape) => {
-    expect(stuckOf(shape).map(nameOf)).toEqual([]);
-  });
+    it.each<Members>([
+      { members: 3 },
+      { members: 3, last: 'lagging' },
+      { members: 3, last: 'learner' },
+      { members: 3, last: 'recovering' },
+      { members: 4, last: 'learner' },
+    ])('in the cluster configuration %j', (shape) => {
+      expect(stuckOf(shape).map(nameOf)).toEqual([]);
+    });
 
-  it.each<Members>([
-    { members: 5 },
-    { members: 5, last: 'lagging' },
-    { members: 5, last: 'recovering' },
-  ])('in the cluster configuration %j, unless slow disks split several votes in a row', (shape) => {
-    const late = stuckOf(shape);
-    expect(late.length).toBeLessThan(SAMPLE / 200);
-    for (const one of late) {
-      expect(one.healths).toContain('slow');
-      expect(stuck(Array<Case>(REPEATS).fill(one)).length, nameOf(one)).toBeLessThan(REPEATS / 2);
-    }
-  });
-});
+    it.each<Members>([
+      { members: 5 },
+      { members: 5, last: 'lagging' },
+      { members: 5, last: 'recovering' },
+    ])(
+      'in the cluster configuration %j, unless slow disks split several votes in a row',
+      (shape) => {
+        const late = stuckOf(shape);
+        expect(late.length).toBeLessThan(SAMPLE / 200);
+        for (const one of late) {
+          expect(one.healths).toContain('slow');
+          expect(stuck(Array<Case>(REPEATS).fill(one)).length, nameOf(one)).toBeLessThan(
+            REPEATS / 2,
+          );
+        }
+      },
+    );
+  },
+);
 
 it.each([3, 5])(
   'without pre-vote, %d voters fail to commit only in cases where etcd-io/raft does',
@@ -82,13 +91,17 @@ it.each<Shape>([
   { members: 3, preVote: true, refuses: true },
   { members: 3, preVote: true, last: 'lagging' },
   { members: 3, preVote: false, last: 'lagging' },
-])('a cluster configured as %j recovers from every combination of short or long faults', LIMIT, (shape) => {
-  const cases = everyCase(shape).filter(({ healths, cuts }) => {
-    const dead = healths.flatMap((health, i) => (health === 'dead' ? String(i + 1) : []));
-    // A cut makes no difference to a dead member.
-    return dead.length < 2 && !dead.some((number) => cuts.join().includes(number));
-  });
-  expect(cases).toHaveLength(1836);
-  for (const ticks of [FAULT_TICKS / 4, 2 * FAULT_TICKS])
-    expect(slowToRecover(cases, ticks)).toEqual([]);
-});
+])(
+  'a cluster configured as %j recovers from every combination of short or long faults',
+  LIMIT,
+  (shape) => {
+    const cases = everyCase(shape).filter(({ healths, cuts }) => {
+      const dead = healths.flatMap((health, i) => (health === 'dead' ? String(i + 1) : []));
+      // A cut makes no difference to a dead member.
+      return dead.length < 2 && !dead.some((number) => cuts.join().includes(number));
+    });
+    expect(cases).toHaveLength(1836);
+    for (const ticks of [FAULT_TICKS / 4, 2 * FAULT_TICKS])
+      expect(slowToRecover(cases, ticks)).toEqual([]);
+  },
+);

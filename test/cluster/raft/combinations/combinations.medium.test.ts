@@ -47,13 +47,16 @@ it.each<[Case['healths']]>([
   [['healthy', 'hung', 'hung']],
   [['healthy', 'hung', 'dead']],
   [['hung', 'healthy']],
-])('a cluster without a working majority commits nothing and keeps its leader (members: %j)', (healths) => {
-  const one = { members: healths.length, preVote, healths, cuts: [] };
-  expect(stuck([one])).toEqual([one]);
-  const group = new Group(one, 1);
-  group.longestWait();
-  expect([group.elections, group.leaders]).toEqual([0, [1]]);
-});
+])(
+  'a cluster without a working majority commits nothing and keeps its leader (members: %j)',
+  (healths) => {
+    const one = { members: healths.length, preVote, healths, cuts: [] };
+    expect(stuck([one])).toEqual([one]);
+    const group = new Group(one, 1);
+    group.longestWait();
+    expect([group.elections, group.leaders]).toEqual([0, [1]]);
+  },
+);
 
 it('the time to recover does not grow with the time that a candidate hung', () => {
   const healths = ['dead', 'hung', 'healthy'] as const;

@@ -71,14 +71,17 @@ describe('the warning that a member is a cluster of its own', () => {
     expect(site.warnedOf(ALONE)).toHaveLength(0);
   });
 
-  it.each([bootstrapTogether, grow])('is not logged when a cluster shrinks to one member', async (start) => {
-    const { site, a, b, c } = await running(start);
-    await remove(site, a);
-    await remove(site, b);
-    await restartAll(site);
-    expect(c.running?.replica.view().members.list()).toHaveLength(1);
-    expect(site.warnings.filter(({ text }) => text.includes(ALONE))).toHaveLength(0);
-  });
+  it.each([bootstrapTogether, grow])(
+    'is not logged when a cluster shrinks to one member',
+    async (start) => {
+      const { site, a, b, c } = await running(start);
+      await remove(site, a);
+      await remove(site, b);
+      await restartAll(site);
+      expect(c.running?.replica.view().members.list()).toHaveLength(1);
+      expect(site.warnings.filter(({ text }) => text.includes(ALONE))).toHaveLength(0);
+    },
+  );
 
   it('is not logged after a start with --force-new-cluster', async () => {
     const { site, a } = await running();

@@ -77,18 +77,21 @@ it('a wiped member of a two-member cluster recovers once it learns from the lead
 });
 
 describe('a member restored from a backup while its peers were not', () => {
-  it.each([false, true])('never serves, and keeps its data (concurrent writes: %s)', async (isBusy) => {
-    const { site, a, b, c } = await running();
-    await restoreAlone(site, a);
-    site.isBusy = isBusy;
-    site.start(a);
-    expect(await site.until(15_000, () => site.accepts(a))).toBe(false);
-    expect(stopped(site)).toEqual([a.name]);
-    expect(await files(a)).toEqual(expect.arrayContaining(['diverged', 'snap', 'wal']));
-    await site.write(b);
-    await checkServing(site, [b, c]);
-    expect(site.complaints.filter(({ machine }) => machine !== a)).toEqual([]);
-  });
+  it.each([false, true])(
+    'never serves, and keeps its data (concurrent writes: %s)',
+    async (isBusy) => {
+      const { site, a, b, c } = await running();
+      await restoreAlone(site, a);
+      site.isBusy = isBusy;
+      site.start(a);
+      expect(await site.until(15_000, () => site.accepts(a))).toBe(false);
+      expect(stopped(site)).toEqual([a.name]);
+      expect(await files(a)).toEqual(expect.arrayContaining(['diverged', 'snap', 'wal']));
+      await site.write(b);
+      await checkServing(site, [b, c]);
+      expect(site.complaints.filter(({ machine }) => machine !== a)).toEqual([]);
+    },
+  );
 
   it('does not serve after a power loss that interrupts the hash comparison with its peers', async () => {
     const { site, a, b } = await running();
@@ -120,16 +123,19 @@ describe('a member restored from a backup while its peers were not', () => {
     expect(await a.disk.list('data/set-aside-1/member')).toContain('diverged');
   });
 
-  it.each(['extSkipDataCheck', 'forceNewCluster'])('serves despite its different data if %s is set', async (setting) => {
-    const { site, a } = await running();
-    await restoreAlone(site, a);
-    site.start(a);
-    expect(await site.until(5000, () => stopped(site).length > 0)).toBe(true);
-    if (setting === 'forceNewCluster') a.forcesNewCluster = true;
-    else Object.assign(site.config, { [setting]: true });
-    await checkServing(site, [a]);
-    expect((await files(a)).includes('diverged')).toBe(setting === 'extSkipDataCheck');
-  });
+  it.each(['extSkipDataCheck', 'forceNewCluster'])(
+    'serves despite its different data if %s is set',
+    async (setting) => {
+      const { site, a } = await running();
+      await restoreAlone(site, a);
+      site.start(a);
+      expect(await site.until(5000, () => stopped(site).length > 0)).toBe(true);
+      if (setting === 'forceNewCluster') a.forcesNewCluster = true;
+      else Object.assign(site.config, { [setting]: true });
+      await checkServing(site, [a]);
+      expect((await files(a)).includes('diverged')).toBe(setting === 'extSkipDataCheck');
+    },
+  );
 
   it('serves while its hash requests fail, and stops once they reveal that its data differs', async () => {
     const { site, a, b, c } = await running();

@@ -143,16 +143,19 @@ describe('when a large store may differ from those of Go peers', () => {
     return besideGo(size, {}, withoutFirst);
   }
 
-  it.each([3, 5])('in a cluster of %d, only followers are asked for a hash, until a quorum agrees', async (size) => {
-    const { site, a, b, hasLogged, hashes } = await lateInitialMember(size);
-    site.start(a);
-    await whenServing(site);
-    expect(hasLogged(CONFIRMED)).toBe(true);
-    await site.until(100_000);
-    expect(hashes).toHaveLength((size - 1) / 2);
-    expect(hashes.map(({ at }) => at)).not.toContain(b);
-    for (const gap of gapsOf(hashes)) expect(gap).toBeGreaterThan(2 * HASH_MS);
-  });
+  it.each([3, 5])(
+    'in a cluster of %d, only followers are asked for a hash, until a quorum agrees',
+    async (size) => {
+      const { site, a, b, hasLogged, hashes } = await lateInitialMember(size);
+      site.start(a);
+      await whenServing(site);
+      expect(hasLogged(CONFIRMED)).toBe(true);
+      await site.until(100_000);
+      expect(hashes).toHaveLength((size - 1) / 2);
+      expect(hashes.map(({ at }) => at)).not.toContain(b);
+      for (const gap of gapsOf(hashes)) expect(gap).toBeGreaterThan(2 * HASH_MS);
+    },
+  );
 
   it('the leader is asked for a hash if the follower is down', async () => {
     const { site, a, b, c, hasLogged, hashes } = await lateInitialMember(3);

@@ -148,11 +148,14 @@ describe('when a majority with rolled-back disks elects a leader, the intact mem
     return { site, c };
   }
 
-  it.each([0, 40])('stops and keeps its data if the majority has made %d further writes', async (laterWrites) => {
-    const { site, c } = await outvoted(20, laterWrites);
-    expect(stopped(site)).toEqual([c.name]);
-    expect(await files(c)).toEqual(expect.arrayContaining(['diverged', 'snap', 'wal']));
-  });
+  it.each([0, 40])(
+    'stops and keeps its data if the majority has made %d further writes',
+    async (laterWrites) => {
+      const { site, c } = await outvoted(20, laterWrites);
+      expect(stopped(site)).toEqual([c.name]);
+      expect(await files(c)).toEqual(expect.arrayContaining(['diverged', 'snap', 'wal']));
+    },
+  );
 
   it('keeps running and logs advice to replace it if its log differs but its keys match', async () => {
     const { site, c } = await outvoted(0, 0);
