@@ -64,7 +64,7 @@ export class Traffic {
   }
 
   /**
-   * Returns a follower's statistics. Latency is the time in milliseconds from an append to the
+   * Returns a follower's statistics. Latency is the time in milliseconds from sending entries to the
    * follower's next response.
    */
   followerStats(id: MemberId): object {
@@ -77,12 +77,13 @@ export class Traffic {
     };
   }
 
-  #onSend({ to, term }: Extract<Message, { type: 'app' }>): void {
+  #onSend({ to, term, entries }: Extract<Message, { type: 'app' }>): void {
     this.#noteTerm(term);
     this.sent++;
     const follower = this.#follower(to);
     follower.success++;
-    follower.sentMs ??= this.#clock.monotonic();
+    // A follower may not respond to an append that has only a commit index.
+    if (entries.length > 0) follower.sentMs ??= this.#clock.monotonic();
   }
 
   #onReceive(message: Message): void {
