@@ -187,6 +187,8 @@ stage_package() {
 stage_project() {
   step actionlint .github/workflows/*.yml
   step own_tests long
+  # .ci/run runs the unit suite only on the oldest Node.
+  step suite unit
   step newest_node
   use_shipped_settings
   step suite bench

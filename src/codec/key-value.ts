@@ -8,7 +8,7 @@
  */
 
 import { writeLatin1 } from '../base/bytes.ts';
-import type { CopyPool } from '../base/copy-pool.ts';
+import { allocate, type CopyPool } from '../base/copy-pool.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -64,7 +64,7 @@ export function encodeFields(
   if (value.length > 0) size += 1 + varintSize(value.length) + value.length;
   if (leaseBits !== 0n) size += 1 + varint64Size(leaseBits);
 
-  const target = pool?.allocate(size) ?? Buffer.allocUnsafe(size);
+  const target = pool?.allocate(size) ?? allocate(size);
   let at = 0;
   if (key.length > 0) {
     target[at++] = TAG_KEY;
