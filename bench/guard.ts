@@ -12,7 +12,6 @@ export const GUARD_RATIO_MAX = 1.15;
 export const GUARDED_ROWS = [
   ...['three-put-1', 'three-put-500'],
   ...['put-1000', 'range-1000', 'txn-put', 'lease-keepalive', 'watch-events'],
-  HEARTBEAT.name,
 ];
 /**
  * The release that takes the least CPU time, 0.6.0. Beside only the newest one, small losses would

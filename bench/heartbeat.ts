@@ -24,7 +24,7 @@ export const HEARTBEAT: Row = {
   name: 'heartbeat',
   group: 'operations',
   reference: 'none',
-  title: () => 'three idle members',
+  title: () => 'three idle members of the npm package',
   lines: [
     { figure: 'calls', what: 'JavaScript calls for one heartbeat', limit: HEARTBEAT_CALLS_MAX },
   ],

@@ -24,7 +24,8 @@ export const HELP = `Usage: npm run bench -- [options]
   --out FILE      saves every round, and keeps the file's other rows
   --resume        keeps the rounds in that file, and measures the missing ones
   --publish       only regenerates the tables of bench/README.md from bench/results
-  --guard         runs all sides at once; fails above ${GUARD_RATIO_MAX} times the best release's CPU time
+  --guard         runs all sides at once; fails above ${GUARD_RATIO_MAX} times the best release's CPU time,
+                  or if a heartbeat makes too many calls
   --parallel N    clusters that run at a time in the group faults (default: 4)
   --counts-only   judges that group by its shares and counts, and not by its times
   --logs DIR      keeps the members' logs and the calls of each of its rounds
@@ -84,7 +85,10 @@ export function parseOptions(args: string[]): Options {
   if (values.executable && (values.dist ?? values.profile) !== undefined) {
     throw new Error('--executable takes neither --dist nor --profile');
   }
-  const names = values.rows ?? (values.guard ? GUARDED_ROWS.join() : undefined);
+  // The calls inside a deb or an archive cannot be counted.
+  const isPackaged = /\.(deb|tar\.gz)$/.test(values.dist ?? '');
+  const guarded = isPackaged ? GUARDED_ROWS : [...GUARDED_ROWS, 'heartbeat'];
+  const names = values.rows ?? (values.guard ? guarded.join() : undefined);
   const against = values.against ?? (values.guard ? GUARD_RELEASES.join() : undefined) ?? 'etcd';
   return {
     ...values,
