@@ -41,8 +41,8 @@ export interface NetworkOptions {
   readonly onClient?: (socket: Socket) => void;
   /**
    * Lets the transport delay Raft messages that no client is waiting for by a few milliseconds, to
-   * merge them. Must be off if a test can pause the clock, because a delayed message might then
-   * never be sent.
+   * merge them, and drop duplicate acknowledgements. Must be off if a test can pause the clock,
+   * because such a message might then never be sent.
    */
   readonly holdsCommits?: boolean;
 }

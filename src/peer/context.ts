@@ -19,7 +19,7 @@ export interface PeerContext {
   readonly serverVersion: string;
   readonly minClusterVersion: string;
   readonly dialTimeoutMs: number;
-  /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
+  /** Whether `Pacer` may delay messages to merge them, and drop duplicate acknowledgements. */
   readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;

@@ -34,7 +34,7 @@ interface TransportOptions {
   readonly dialTimeoutMs: number;
   /** The value of `--heartbeat-interval`. */
   readonly heartbeatMs: number;
-  /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
+  /** Whether `Pacer` may delay messages to merge them, and drop duplicate acknowledgements. */
   readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
