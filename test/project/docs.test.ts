@@ -77,8 +77,11 @@ it('the README gives the two commands that CI runs', () => {
   expect(commands.slice(0, 2)).toEqual(['npm ci && npm start', 'npm ci && npm test']);
 });
 
-it('the README lists the packages that a user installs', () => {
-  const listed = captures(read('README.md'), /^\| `(\S+)` \|.*\| yes \|$/gm).sort();
+it('the note on libraries lists the packages that a user installs', () => {
+  const listed = captures(
+    read('docs/decisions/0003-libraries.md'),
+    /^\| `(\S+)` \|.*\| yes \|$/gm,
+  ).sort();
   expect(listed).toEqual(Object.keys(MANIFEST.dependencies));
 });
 
