@@ -68,7 +68,10 @@ export class AuthStore {
   #enabled: boolean;
   #revision: number;
 
-  /** The caller must load `tables` next. A backend without an auth revision gets revision 1. */
+  /**
+   * Reads the auth revision (1 if none is stored) and whether auth is enabled. The caller must then
+   * load the users and roles into `tables`.
+   */
   constructor(options: AuthStoreOptions) {
     const { rows } = options;
     this.#options = options;
@@ -188,7 +191,10 @@ export class AuthStore {
     return this.#changed();
   }
 
-  /** Issues a token; the proposer has checked the password. A simple token includes `index`. */
+  /**
+   * Applies an Authenticate entry by issuing a token. The proposing member has already checked the
+   * password. The log index `index` becomes part of a simple token.
+   */
   authenticate({ name, simpleToken }: InternalAuthenticateRequest, index: Index) {
     if (!this.#enabled) return errors.authNotEnabled;
     const user = this.#users.get(name);
@@ -381,9 +387,10 @@ export class AuthStore {
 }
 
 /**
- * Adds or updates `perm`. As in etcd, only the first permission with the same key can be updated,
- * so a range may be listed twice. All members must agree on which is first. Our sort is stable, so
- * it is the oldest. Go's sort may choose another if the role has more than 12 permissions.
+ * Adds or updates `perm`. As in etcd, only the first permission with the same start key is
+ * considered for an update, so a range may end up listed twice. All members must agree on which
+ * permission is first. Here it is the oldest, because the sort is stable. Go's unstable sort may
+ * put another first if the role has more than 12 permissions.
  */
 function withPermission(permissions: readonly Permission[], perm: Permission): Permission[] {
   const first = permissions.findIndex(({ key }) => key >= perm.key);

@@ -15,7 +15,10 @@ export interface TokenInfo {
 }
 
 export interface TokenProvider {
-  /** The proposer's value for `InternalAuthenticateRequest.simple_token`; '' for JWT. */
+  /**
+   * Returns the random part of a new simple token, or '' for JWT. The proposing member puts it in
+   * `InternalAuthenticateRequest.simple_token`, so that all members build the same token.
+   */
   prefix(): string;
   /**
    * Issues a token while an Authenticate entry is applied; `index` makes a simple token
@@ -54,11 +57,15 @@ export interface Passwords {
    */
   hash(password: string, caller?: Cancellable): Promise<string>;
   /**
-   * Checks a password against a hash. A malformed hash gives false. So does `null`, but after the
-   * usual time, so timing does not reveal which users exist. Throws an `EtcdError` on a full queue.
+   * Returns whether `password` matches `hash`. A malformed or `null` hash never matches. `null`
+   * takes as long as a real check, so that timing does not reveal which users exist. Throws an
+   * `EtcdError` if the queue is full.
    */
   matches(password: string, hash: string | null, caller?: Cancellable): Promise<boolean>;
-  /** Synchronous `hash`, for entries with a plaintext password. Returns null if it is too long. */
+  /**
+   * Hashes synchronously, to apply a Raft entry that carries a plaintext password. Returns null if
+   * the password is too long.
+   */
   hashNow(password: string): string | null;
   /** Fails queued and later hashing with the `stopped` error. Running hashes still finish. */
   close(): Promise<void>;

@@ -31,9 +31,9 @@ export interface AutoCompaction {
 interface Schedule {
   readonly mode: 'periodic' | 'revision';
   readonly intervalMs: number;
-  /** The most missed steps to catch up on after a long gap between ticks. */
+  /** The most missed checks that are made up for after a long gap between calls of `tick`. */
   readonly stepsKept: number;
-  /** Samples the store's revision, at startup and at the end of each step. */
+  /** Samples the store's revision, at startup and after each check for a due compaction. */
   record(revision: Revision): void;
   /** The revision to compact to now, or `null` if no compaction is due. */
   target(nowMs: number, revision: Revision): Revision | null;
@@ -45,12 +45,12 @@ interface Schedule {
 
 const HOUR_MS = 3_600_000;
 const NS_PER_MS = 1_000_000;
-/** etcd: the number of revision samples per period, or per hour if the period is longer. */
+/** etcd: the number of revision samples per retention period, or per hour if that is shorter. */
 const STEPS = 10;
 /** etcd: the interval between checks in revision mode. */
 const REVISION_INTERVAL_MS = 300_000;
 
-/** Returns `null` if auto-compaction is off. */
+/** Creates the auto-compactor for the configured mode, or returns `null` if the mode is `off`. */
 export function startAutoCompaction(
   compaction: Compaction,
   deps: AutoCompactionDeps,
@@ -75,7 +75,7 @@ class Periodic implements Schedule {
   readonly stepsKept: number;
   readonly fields: LogFields;
   readonly #periodMs: number;
-  /** The revision sampled at each step. Once the list is full, the first is one period old. */
+  /** The sampled revisions, oldest first. In a full list, the first is one retention period old. */
   readonly #revisions: Revision[] = [];
   #baseMs: number;
   #lastSuccessMs: number;

@@ -11,7 +11,10 @@ import { type Pace, rowsIn } from '../replica/snapshot/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
 const SHA_256_BYTES = 32;
-/** Reads are small, because an in-memory member blocks while a chunk is hashed and parsed. */
+/**
+ * Reads are small, because an in-memory member verifies its backups on its own event loop, which is
+ * blocked while a chunk is hashed and parsed.
+ */
 const READ_BYTES = 32 * 1024;
 /**
  * The backup is synced after this many bytes, because a large sync would delay WAL syncs on the

@@ -71,7 +71,7 @@ async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
       child.on('close', (code, signalName) =>
         reject(new Error(`the backup process exited without a result: ${signalName ?? code}`)),
       );
-      // If the spawn failed, an `error` event follows.
+      // Without a PID the spawn has failed, and the `error` event will reject the promise.
       if (child.pid === undefined) return;
       lowerPriority(child.pid);
       child.unref();
@@ -92,13 +92,16 @@ export function unwrapResult(result: JobResult): boolean {
   throw lost === undefined ? corrupt(damaged, reason) : new LostValueError(damaged, reason, lost);
 }
 
-/** Call right after the fork: on Linux, only threads started later inherit the priority. */
+/**
+ * Lowers the backup process's CPU priority. Call it right after the fork, because on Linux only
+ * threads that start afterwards inherit the new priority.
+ */
 function lowerPriority(pid: number): void {
   try {
-    // At the lowest priority, a backup would barely progress on a busy machine.
+    // Use "below normal": at the lowest priority, a backup would starve on a busy machine.
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {
-    // The member's priority is already lower, or a sandbox forbids it. The backup still works.
+    // The inherited priority is already lower, or a sandbox forbids the change. Back up anyway.
   }
 }
 

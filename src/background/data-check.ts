@@ -50,20 +50,22 @@ const PAUSE_MS_MAX = 60_000;
  */
 const STUCK_MS = 3000;
 const PROBE_TIMEOUT_MS_MIN = 2000;
-/** After this many inconclusive rounds, the member warns and stops making clients wait. */
+/**
+ * After this many inconclusive rounds of comparison, the member warns and serves clients anyway.
+ */
 const PATIENT_ROUNDS = 5;
 /**
- * Limit: how often one run may stall a Go peer by asking it to hash a large store. Verifying a
- * difference gets more attempts than searching for one, so that a peer that was down at first can
- * still join a quorum that disagrees with this member.
+ * Limit: how many times one run may ask a Go peer to hash a large store, which stalls that peer.
+ * The limit is higher for verifying a difference than for finding one, because verifying needs a
+ * quorum, and may have to be repeated until a peer that was down is back.
  */
 const STALLS_MAX = { search: 5, verify: 10 };
 
 export class DataCheck {
   readonly #deps: DataCheckDeps & ComparisonDeps;
   /**
-   * Each peer's latest comparison result, or `null` if its comparison is still due. Peers that
-   * joined later have no entry.
+   * Each peer's latest comparison result, or `null` if its comparison is still due. A peer that
+   * joined after this member's data was confirmed normally has no entry.
    */
   readonly #findings = new Map<MemberId, Finding | null>();
   /** The peers whose response is outstanding. They are not asked again meanwhile. */
@@ -80,9 +82,15 @@ export class DataCheck {
   #isSuspected = false;
   #hasReported = false;
   #hasSkipped = false;
-  /** The round count for the backoff. It is reset by events such as a peer connecting. */
+  /**
+   * The number of comparison rounds so far, each of which doubles the pause before the next. Events
+   * such as a peer connecting reset it.
+   */
   #rounds = 0;
-  /** When the backoff begins: the end of the last round, plus the time that the round took. */
+  /**
+   * The time from which the pause before the next round is measured. It is the end of the last
+   * round plus that round's duration, so that slow rounds are further apart.
+   */
   #pausedAtMs: number;
   #applied = 0;
   #connected = '';
@@ -117,10 +125,11 @@ export class DataCheck {
     this.#rounds = 0;
   }
 
-  /** Runs the rounds that are due. */
+  /** Compares this member's data with the peers that are due, unless a comparison is running. */
   tick(): Promise<void> | undefined {
     if (this.#isLooping) return undefined;
-    // Compare again: histories can still diverge if most members are reverted to snapshots.
+    // A peer has contradicted this member's log since its data was confirmed, so compare again.
+    // That can happen if most members are reverted to snapshots.
     if (this.#isConfirmed && this.#deps.replica.walGuard.isContradicted) {
       this.#isConfirmed = false;
       this.#deps.metrics.uncompared.set(1);
@@ -129,7 +138,7 @@ export class DataCheck {
     return this.#isFinished ? undefined : this.#runDueRounds();
   }
 
-  /** Makes every peer due for a comparison. Known differences are kept. */
+  /** Marks each peer as not yet compared, except those whose data is known to differ. */
   #forgetFindings(): void {
     for (const { id } of this.#peers()) if (!this.#differs(id)) this.#findings.set(id, null);
   }
@@ -180,7 +189,10 @@ export class DataCheck {
     return pausedMs >= Math.min(PAUSE_MS_MIN * 2 ** this.#rounds, PAUSE_MS_MAX) ? idle : [];
   }
 
-  /** Whether a peer still needs comparing. A peer that joins later runs its own comparison. */
+  /**
+   * Whether this member must still compare its data with peer `id`. A peer that joined after the
+   * data was confirmed is left to run the comparison itself.
+   */
   #isOpen(id: MemberId): boolean {
     const finding = this.#findings.get(id);
     if (this.#isRequested || this.#isSuspected) return true;
@@ -215,8 +227,8 @@ export class DataCheck {
     this.#isRequested = false;
     try {
       if (!this.#isSuspected) await this.#compare(peers, 'search');
-      // Verify with all peers, even those that agreed: a snapshot may have replaced the state
-      // since.
+      // Verify a suspected difference with all peers, even those that agreed earlier, because a
+      // snapshot may have replaced the data that was compared then.
       if (this.#isSuspected) return await this.#act(await this.#compare(this.#peers(), 'verify'));
       const isSettled = this.#isConfirmed || this.#hasSkipped || replica.stopping.aborted;
       if (isSettled || this.#caughtUpAt === null || this.#rounds + 1 < PATIENT_ROUNDS) return;
@@ -230,10 +242,10 @@ export class DataCheck {
   }
 
   /**
-   * Compares this member's data with `peers`. A `search` stops waiting for slow peers, whose
-   * results are recorded on arrival, and stalls at most one Go peer. A `verify` waits for all
-   * results, unless a quorum already differs from this member. If that quorum was earlier found to
-   * disagree within itself, it waits for the other peers too.
+   * Compares this member's data with `peers`. A `search` looks for a difference: it stalls at most
+   * one Go peer, and does not wait long for slow peers, whose results are recorded on arrival. A
+   * `verify` confirms a difference, and has no such timeout. Both return early once a quorum
+   * differs from this member, unless an earlier difference was reported and is still unresolved.
    */
   async #compare(peers: readonly PeerAddress[], goal: 'search' | 'verify'): Promise<Finding[]> {
     const { clock, replica, probeTimeoutMs } = this.#deps;
@@ -321,7 +333,10 @@ export class DataCheck {
     for (const { url } of news) await peers.requestComparison(url, probeTimeoutMs).catch(reasonOf);
   }
 
-  /** Applies the results: updates the metrics, log and WAL guard, and admits waiting clients. */
+  /**
+   * Acts on the comparison results so far: updates the metrics and the log, marks the data as
+   * confirmed if a quorum agrees, and admits waiting clients once no more results are needed.
+   */
   #update(): void {
     const { replica, metrics, log } = this.#deps;
     if (replica.stopping.aborted) return;

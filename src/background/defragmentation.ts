@@ -18,7 +18,7 @@ export interface DefragmentationObserver {
   began(before: Sizes): void;
   /** Called when a defragmentation finishes. `after` is null if it failed. */
   ended(before: Sizes, after: Sizes | null, milliseconds: number): void;
-  /** Called at startup if less than the threshold could be freed. */
+  /** Called if startup skips defragmentation because it would free less than `thresholdBytes`. */
   skipped(sizes: Sizes, thresholdBytes: number): void;
 }
 

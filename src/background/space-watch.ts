@@ -78,7 +78,7 @@ export class SpaceWatch {
     const { size, log, defragment, disarm } = this.#options;
     log.info('clearing the NOSPACE alarm of this member', this.#fields());
     try {
-      // The quota applies to the total size, including space not in use.
+      // The quota counts unused space too, so defragment if the total size is still too high.
       if (size.total >= levelBytes) await defragment();
       if (size.total >= levelBytes) return;
       await disarm();

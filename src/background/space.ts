@@ -51,18 +51,20 @@ export class DatabaseSize {
  * and most revisions are off the heap, but inner tree nodes and long histories are on it.
  */
 const HEAP_BYTES = { key: 20, revision: 12, lease: 450 } as const;
-/** The fraction of key bytes duplicated in inner nodes, which hold each leaf's first key. */
+/**
+ * The fraction of key bytes that the key index copies to its inner nodes: each leaf's first key.
+ */
 const KEY_TEXT_FRACTION = 0.05;
 /** Baseline heap use of the program, its caches and V8's young generation. */
 const HEAP_BASELINE_BYTES = 96 * 1024 * 1024;
 /**
- * The fraction of the remaining memory that keys and leases may use. A received snapshot is loaded
- * beside the current state, and requests, responses, watches and garbage need memory too.
+ * The fraction of the memory above the baseline that keys and leases may use. The rest is for
+ * requests, responses, watches, garbage, and a second copy of the state while a snapshot loads.
  */
 const HEAP_FRACTION = 0.4;
 /**
- * Replaces `HEAP_FRACTION` when most keys are deleted. The limit is higher to allow one more write,
- * without which no compaction could pass the tombstones and free the keys' memory.
+ * Replaces `HEAP_FRACTION` when most keys are deleted. Their memory is freed only by compacting to
+ * a revision after the deletes, and this higher limit admits the write that creates that revision.
  */
 const HEAP_FRACTION_MOSTLY_DELETED = 0.7;
 
@@ -102,12 +104,12 @@ export class Space {
     this.#options = options;
   }
 
-  /** Enables the memory limit, which is estimated from the state of `replica`. */
+  /** Starts enforcing the memory limit, with usage estimated from `replica`'s keys and leases. */
   watch(replica: ReplicaWrites): void {
     this.#replica = replica;
   }
 
-  /** Whether there is room for `cost` bytes more. */
+  /** Whether `cost` more bytes fit the backend quota, and the memory limit has not been reached. */
   fits(cost: number): boolean {
     if (cost === 0) return true;
     const { size, quotaBytes } = this.#options;

@@ -7,7 +7,10 @@ export class AssertionError extends Error {
   override readonly name = 'AssertionError';
 }
 
-/** Pass a literal `message`: building a string on every call costs more than the check. */
+/**
+ * Throws unless `condition` holds. Pass a literal `message`, because building a string on every
+ * call costs more than the check.
+ */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
 }

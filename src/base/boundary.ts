@@ -54,7 +54,9 @@ export class Boundary {
     }
   }
 
-  /** Returns a function that runs each task that is not `null`, and reports failures by its name. */
+  /**
+   * Returns a function that runs all non-null `tasks`. It reports a failure under the task's key.
+   */
   all<T>(tasks: Readonly<Record<string, ((input: T) => unknown) | null>>): (input: T) => void {
     const present = Object.entries(tasks).flatMap(([where, work]) =>
       work ? { work, report: (error: unknown) => this.report(where, error) } : [],
@@ -71,7 +73,7 @@ export class Boundary {
     };
   }
 
-  /** Runs part of a call. If it throws or rejects, calls `fail` with the error for the client. */
+  /** Runs `work` for an RPC. If it throws or rejects, `fail` gets the error to send the client. */
   call(where: string, work: () => unknown, fail: (error: EtcdError) => void): void {
     const failed = (error: unknown): void => {
       const told = this.toClientError(where, error);

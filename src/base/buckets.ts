@@ -73,7 +73,7 @@ export interface RowTotals {
   readonly rows: number;
 }
 
-/** The key of the totals. It sorts before every bucket letter, so bucket scans skip it. */
+/** The key of the `RowTotals` row. It sorts before every bucket, so bucket scans skip it. */
 export const TOTALS_ROW = '!liveBytes' as RowKey;
 /** The exclusive upper bound of a scan for `TOTALS_ROW`. */
 export const TOTALS_ROW_END = '!liveBytes\x00' as RowKey;
@@ -87,7 +87,10 @@ export function encodeTotals({ bytes, peakBytes, rows }: RowTotals): Uint8Array 
   return value;
 }
 
-/** Returns `null` if the row is missing or in an older format. The caller must then recount. */
+/**
+ * Decodes the stored row count and sizes. Returns `null` if `value` is missing or in an older
+ * format, in which case the caller must count the rows itself.
+ */
 export function decodeTotals(value: Uint8Array | null): RowTotals | null {
   if (value?.length !== LENGTH) return null;
   const text = Buffer.from(value).toString('latin1');

@@ -104,7 +104,7 @@ export function copyBytes(
 
 // CRC-32C (Castagnoli), computed with the slicing-by-8 algorithm.
 
-/** The reflected polynomial. */
+/** The CRC-32C polynomial, with its bits reversed. */
 const POLYNOMIAL = 0x82f6_3b78;
 
 /** The eight tables of 256 entries, in one array, which V8 indexes faster than eight arrays. */
@@ -130,8 +130,8 @@ export function crc32c(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length)
 }
 
 /**
- * Like `crc32c`, but returns a signed number, and is meant for many short ranges of one buffer. In
- * the same pass, it moves the range `shift` bytes towards the start of the buffer.
+ * Returns the CRC-32C of `view[from, to)` as a signed number, and in the same pass moves those
+ * bytes `shift` places towards the start. It is meant for many short ranges of one buffer.
  */
 export function crc32cMoving(
   view: DataView,

@@ -3,11 +3,14 @@
  * may be a chunk from a socket, a WAL segment, or a slab of Node's Buffer pool.
  */
 
-/** From this size on, a buffer has its own memory, so that responses can share it without a copy. */
+/**
+ * A buffer of at least this size gets its own `ArrayBuffer` instead of part of a slab, so that
+ * responses can refer to it without a copy.
+ */
 const LONG_BYTES_MIN = 4096;
 const SLAB_BYTES = 2 * LONG_BYTES_MIN;
 
-/** Returns `bytes`, or a copy if they would keep more than twice their size alive. */
+/** Returns `bytes`, or a copy if they are a view of an `ArrayBuffer` over twice their size. */
 export function detached<T extends Uint8Array>(bytes: T): T | Buffer {
   if (bytes.buffer.byteLength <= 2 * bytes.length) return bytes;
   const copy = Buffer.allocUnsafeSlow(bytes.length);
@@ -15,14 +18,14 @@ export function detached<T extends Uint8Array>(bytes: T): T | Buffer {
   return copy;
 }
 
-/** Like `Buffer.allocUnsafe`, but a long buffer is already detached, whatever Node's pool size. */
+/** Like `Buffer.allocUnsafe`, but a long buffer never comes from Node's shared Buffer pool. */
 export function allocate(length: number): Buffer {
   return length < LONG_BYTES_MIN ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
 }
 
 /**
- * Packs short buffers into slabs, which is cheaper than detaching each. A slab is freed only with
- * its last buffer, so the owner must drop the buffers oldest first, or all at once.
+ * Packs short buffers into shared slabs, which is cheaper than one allocation each. A slab is freed
+ * only with its last buffer, so the owner must drop the buffers oldest first, or all at once.
  */
 export class CopyPool {
   #slab = new ArrayBuffer(0);
@@ -44,7 +47,10 @@ export class CopyPool {
     return copy;
   }
 
-  /** Like `copy`, but may return `bytes` itself, so the caller must not modify them later. */
+  /**
+   * Returns `bytes` in a form that does not pin a large `ArrayBuffer`. The result may be `bytes`
+   * itself instead of a copy, so the caller must not modify them later.
+   */
   keep(bytes: Uint8Array): Uint8Array {
     return bytes.length < LONG_BYTES_MIN ? this.copy(bytes) : detached(bytes);
   }

@@ -18,12 +18,15 @@ declare const WebAssembly: {
   readonly Instance: new (module: object) => { readonly exports: unknown };
 };
 
-/** The fold distances in blocks: 209 minus each lower exponent of Q. */
+/**
+ * A folded block is XORed into the blocks this many positions later. The numbers come from the
+ * exponents of the polynomial Q in this file's header.
+ */
 const DISTANCES = [209 - 144, 209 - 54, 209 - 39, 209 - 14, 209];
 const BLOCK_BYTES = 16;
-/** A block can be folded only if this many bytes follow it. */
+/** Folding XORs a block into later ones, so this many bytes at the end remain unfolded. */
 const REST_BYTES = BLOCK_BYTES * 209;
-/** Shorter inputs use only the table-driven CRC. */
+/** Inputs shorter than this are not folded, and use only the table-driven CRC. */
 export const FOLDED_BYTES_MIN = 6 * 1024;
 
 interface Folding {

@@ -20,7 +20,7 @@ export class InjectedFault<Rule> implements Fault {
     this.rule = rule;
   }
 
-  /** The listener that was added last is called first. */
+  /** Calls `listener` when the fault is cleared. The listener that was added last runs first. */
   onClear(listener: () => void): void {
     this.#listeners.unshift(listener);
   }

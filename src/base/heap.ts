@@ -50,7 +50,7 @@ export class Heap<T extends object> {
     if (at < this.#items.length) this.#sift(last, at);
   }
 
-  /** Moves an item up or down from the gap at `start` to its place. */
+  /** Puts `item` into the vacant index `start`, and moves it up or down to restore heap order. */
   #sift(item: T, start: number): void {
     let at = start;
     while (at > 0 && this.#isBefore(item, this.#at((at - 1) >> 1))) {

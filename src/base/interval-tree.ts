@@ -113,7 +113,7 @@ export class IntervalTree<T> {
     return !this.#search({ from: key, to: `${key}\x00` }, () => false);
   }
 
-  /** Whether the intervals that the search finds for `range` cover it without a gap. */
+  /** Whether the stored intervals that overlap `range` together cover it without a gap. */
   covers(range: Interval): boolean {
     let from: string | null = null;
     let to = '';

@@ -17,21 +17,30 @@ export const limits = {
   authNameBytesMax: 32_768,
   /** Maximum number of proposals waiting for a leader to accept them. */
   proposalsQueuedMax: 20_000,
-  /** Bytes of committed entries that Raft hands over at once. Applying them may span turns. */
+  /**
+   * The most bytes of committed entries in one Raft `Ready`. Applying them may take several turns
+   * of the replica's loop.
+   */
   applyBytesMax: 1 * MIB,
-  /** A transaction with more events keeps none in memory. Watchers read them from the backend. */
+  /**
+   * A transaction with more events than this keeps none of them in memory, so watchers read them
+   * from the backend.
+   */
   txnEventsMax: 20_000,
   /** Milliseconds after which the replica's loop yields to I/O and timers. */
   turnMsMax: 3,
   /** Time budget per event loop iteration for all connections that share a `FairQueue`. */
   receiveMsPerTurn: 5,
-  /** Once `receiveMsPerTurn` is spent, accepting connections may delay its renewal this long. */
+  /**
+   * After the `receiveMsPerTurn` budget is spent, parsing may stay paused for this long so that
+   * Node can accept waiting connections.
+   */
   acceptMsMax: 5,
   /** Time budget per event loop iteration, shared by all long reads, scans and hashes. */
   longWorkMsPerTurn: 5,
-  /** Bytes of entries in one append message (etcd: maxSizePerMsg). */
+  /** Maximum bytes of entries in one Raft append message (etcd: maxSizePerMsg). */
   appendBytesMax: 1 * MIB,
-  /** Append messages in flight to one follower (etcd: maxInflightMsgs). */
+  /** Maximum number of append messages in flight to one follower (etcd: maxInflightMsgs). */
   appendsInflightMax: 512,
   /** Bytes of entries in flight to one follower. The append that crosses the limit is sent. */
   appendsInflightBytesMax: withinMemory(64 * MIB, 1 / 32),
@@ -47,11 +56,14 @@ export const limits = {
   raftLogStepEntries: 100,
   /** Highest term, append index or snapshot index accepted from a peer. No cluster reaches it. */
   raftNumberMax: 2 ** 52,
-  /** Most ReadIndex requests (one per batch of reads) a leader queues. Further ones are dropped. */
+  /** The most ReadIndex requests (one per batch of reads) that a leader queues. It drops more. */
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
-  /** Staged rows that trigger a flush (etcd: backend batch limit). Fewer would cost throughput. */
+  /**
+   * This many staged rows trigger a flush (etcd: backend batch limit). Smaller flushes would lower
+   * the write throughput.
+   */
   stagedRowsFlush: 10_000,
   /** Staged bytes that trigger a flush. A larger flush would delay the WAL's fsyncs. */
   stagedBytesFlush: 4 * MIB,
@@ -59,7 +71,7 @@ export const limits = {
   stagedBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** A Range of more keys than this adds no rows to a full row cache, so that hot rows stay. */
   rowsCachedPerReadMax: 20_000,
-  /** Size of LevelDB's block cache. The row cache is separate. */
+  /** Size of LevelDB's block cache, which is in addition to the member's own cache of rows. */
   engineBlockCacheBytes: withinMemory(8 * MIB, 1 / 64),
   /**
    * Size of LevelDB's memtable, of which two may exist. Each full one becomes a table that overlaps
@@ -73,13 +85,16 @@ export const limits = {
    * staged writes are already durable in the WAL, and every flush delays the WAL's fsyncs.
    */
   flushIntervalMs: 1000,
-  /** The flush interval during an index checkpoint, of which each flush writes a few chunks. */
+  /**
+   * The flush interval while the key index is being saved as a checkpoint. It is shorter than
+   * usual, because each flush saves only a few chunks of the index.
+   */
   checkpointIntervalMs: 300,
   /** Bytes of one WAL segment (etcd: SegmentSizeBytes). */
   walSegmentBytes: 64_000_000,
   /** Bytes of zeros preallocated at a time after the end of the WAL. */
   walReserveBytes: 1 * MIB,
-  /** WAL bytes that trigger a snapshot record. This bounds how much WAL startup must read. */
+  /** A snapshot record is written after this many WAL bytes, so startup reads a bounded WAL. */
   walBytesPerSnapshotMax: withinMemory(256 * MIB, 1 / 16),
   /** Replaces `walBytesPerSnapshotMax` for a single member, as no follower needs old entries. */
   walBytesPerSnapshotAloneMax: withinMemory(32 * MIB, 1 / 16),
@@ -89,12 +104,21 @@ export const limits = {
   walBufferBytesKept: 16 * MIB,
   /** The largest WAL append that may be synced on the event loop instead of the thread pool. */
   walLoopSyncBytesMax: 64 * KIB,
-  /** The adaptive rule syncs on the event loop only while fsyncs average at most this long. */
+  /**
+   * In adaptive mode, the WAL syncs on the event loop instead of the thread pool only while the
+   * average fsync takes at most this long.
+   */
   walLoopSyncMsMax: 0.5,
-  /** Adaptive syncs use the event loop only if appends average at most this far apart. */
+  /**
+   * In adaptive mode, the WAL syncs on the event loop only under load: while the average interval
+   * between appends is at most this long.
+   */
   walLoopSyncIntervalMsMax: 20,
   leaseTtlSecondsMax: 9_000_000_000,
-  /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
+  /**
+   * A new leader with at least this many leases staggers their expiry times, so that they do not
+   * all expire at once. The value is etcd's lease revoke rate.
+   */
   leasesSpreadMin: 1000,
   /** The highest rate at which leases expire after a new leader has spread their expiry times. */
   leaseSpreadPerSecond: 750,
@@ -102,37 +126,44 @@ export const limits = {
   leaseRevokesInflightMax: 16,
   /** etcd: maximum number of lease checkpoints (remaining TTLs) in one Raft entry. */
   leaseCheckpointsPerEntryMax: 1000,
-  /** etcd: the interval of lease checkpoints. A lease with no more time than this gets none. */
+  /**
+   * etcd: the interval at which the leases' remaining TTLs are checkpointed. A lease is skipped if
+   * its TTL, or its last checkpointed TTL, is no longer than this.
+   */
   leaseCheckpointSeconds: 300,
-  /** Distinct revisions in one catch-up response. */
+  /** Maximum number of revisions in one response to a watcher that is catching up. */
   watchCatchUpRevisionsMax: 1000,
-  /** Bytes of history after which one catch-up read stops at the next revision. */
+  /** A read of events for lagging watchers stops after this many bytes, but never mid-revision. */
   watchCatchUpBytesMax: 4 * MIB,
   /** Milliseconds for which watchers are served before other work runs. */
   watchTurnMs: 10,
-  /** A revision with more events is not delivered inline. Watchers get it by catching up. */
+  /**
+   * If a revision has more events than this, they are not delivered during apply. Watchers fall
+   * behind instead, and read the events as they catch up.
+   */
   watchEventsAtOnceMax: 5000,
   /** Batched watch events are delivered as soon as they reach this size. */
   watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
-  /** Bytes of history from the backend that are kept for watchers that catch up. */
+  /** Size of the cache of past events that were read from the backend for lagging watchers. */
   watchHistoryBytesMax: Math.max(8 * MIB, withinMemory(32 * MIB, 1 / 32)),
-  /** From this size on, responses share a value or its JSON instead of copying it. */
+  /** A value of at least this size, or its JSON, is shared between responses instead of copied. */
   sharedPieceBytesMin: 4 * KIB,
   /**
-   * Bytes of responses buffered for one stream before its producer waits. Under a memory limit, it
-   * takes four full streams of small responses to reach `ResponseMemory.isTight`.
+   * Bytes of responses buffered for one stream before its producer waits. Under a memory limit, the
+   * value is low enough that it takes four full streams of small responses to make response memory
+   * scarce (`ResponseMemory.isTight`).
    */
   streamBufferedBytesMax: withinMemory(4 * MIB, 1 / 512),
-  /** Replaces `streamBufferedBytesMax` and `watchCatchUpBytesMax` while memory is tight. */
+  /** Replaces `streamBufferedBytesMax` and `watchCatchUpBytesMax` if response memory is scarce. */
   streamTightBytesMax: 8 * KIB,
   /** Maximum number of keep-alive requests queued on one stream. */
   keepAlivesQueuedMax: 10_000,
-  /** Requests queued on one watch stream while its auth token is being resolved. */
+  /** The most requests that one watch stream queues while its auth token is being resolved. */
   watchRequestsHeldMax: 1000,
   watchesPerStreamMax: 100_000,
-  /** Keys visited in one step of long work. */
+  /** The most keys that a long task, such as a large range read, visits before it may yield. */
   stepKeysMax: 500,
   /** A step of a long read ends once it has read this many bytes. */
   stepBytesMax: 256 * KIB,
@@ -141,19 +172,19 @@ export const limits = {
   quickHashBytesMax: 64 * MIB,
   /** Hashes of the last compactions kept for HashKV (etcd: hashStorageMaxSize). */
   compactionHashesMax: 10,
-  /** Rows requested by one `scan` call of a paged read. It does not limit the batches of `walk`. */
+  /** The page size, in rows, for reading a large backend range with repeated `scan` calls. */
   scanPageRowsMax: 2000,
-  /** Concurrent snapshot downloads by clients: 16, or one for each 64 MiB of memory, but 4 or more. */
+  /** Maximum number of concurrent snapshot downloads: one per 64 MiB of memory, from 4 to 16. */
   snapshotsMax: Math.max(4, Math.floor(withinMemory(1024 * MIB, 1) / (64 * MIB))),
-  /** Most Hash and HashKV requests of clients that run at once. Each may scan the whole backend. */
+  /** Maximum concurrent Hash and HashKV calls of clients. Each may scan the whole backend. */
   hashesMax: 16,
-  /** Maximum number of calls, such as snapshots, that wait for a slot. More are refused. */
+  /** The most snapshot calls, or hash calls, that may wait for their turn. More are refused. */
   slotQueueMax: 1000,
   /** etcd: maximum number of snapshots in flight to peers. */
   snapshotsInflightMax: 16,
   /** Peer messages queued for the replica. Further ones are dropped, which Raft tolerates. */
   messagesQueuedMax: 10_000,
-  /** etcd: messages waiting for one stream to another member. */
+  /** etcd: maximum number of Raft messages queued for one stream to a peer. */
   peerStreamQueueMax: 4096,
   /** Bytes queued for one peer stream. The message that crosses the limit is still accepted. */
   peerStreamQueueBytesMax: withinMemory(128 * MIB, 1 / 16),
@@ -166,10 +197,10 @@ export const limits = {
   peerPipelinePostsMax: 4,
   /** Bytes queued for one pipeline. The message that crosses the limit is still accepted. */
   peerPipelineQueueBytesMax: 64 * MIB,
-  /** etcd: bytes of one frame of a stream from another member. */
+  /** etcd: maximum size of one frame received on a peer's Raft stream. */
   peerFrameBytesMax: 512 * MIB,
   peerFrameEntriesMax: 1_000_000,
-  /** Bytes of one message that another member posts. */
+  /** Maximum size of a Raft message that a peer sends in an HTTP POST. */
   peerPostBytesMax: 64 * MIB,
   /** Total bytes of buffered request bodies from peers. Each counts until its request closes. */
   peerPostsBytesMax: withinMemory(512 * MIB, 1 / 8),
@@ -202,15 +233,15 @@ export const limits = {
   alarmsMax: 20_000,
   /** Maximum nesting of transactions. It bounds recursion even if --max-txn-ops is very high. */
   txnDepthMax: 128,
-  /** A JSON request may be this much larger than twice --max-request-bytes. */
+  /** A JSON request may be twice --max-request-bytes plus this, for base64 and field names. */
   jsonOverheadBytes: 1 * MIB,
-  /** A larger response is converted to JSON in chunks instead of all at once. */
+  /** A response larger than this is converted to JSON in chunks instead of all at once. */
   jsonWholeBytesMax: 1 * MIB,
   /** Simple tokens kept, at about 200 bytes each. The least recently used are evicted. */
   simpleTokensMax: 250_000,
   /** Size of the cache of verified JWTs, in entries of about 1 KiB. */
   jwtCacheEntriesMax: 10_000,
-  /** Queued bcrypt operations. Each takes about 50 ms at the default cost. */
+  /** Maximum number of queued bcrypt operations. Each takes about 50 ms at the default cost. */
   passwordsQueuedMax: 1000,
   /** Maximum length of a request's JSON in the audit log. For a longer one, the size is logged. */
   auditRequestBytesMax: 16 * KIB,
@@ -227,11 +258,14 @@ export const limits = {
   descriptorsReserved: 2048,
   /** Total bytes of partially received client requests. */
   incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** Total bytes of decompressed requests being served. Watch keys have a budget of equal size. */
+  /**
+   * Maximum total size of the decompressed requests being served. The keys of open watches are
+   * charged to a second budget of the same size.
+   */
   admittedRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** An incomplete client request fails unless it grows by `memoryStepBytes` within this time. */
   requestIdleMsMax: 60_000,
-  /** A holder of a `MemoryBudget` counts as making progress each time it moves this many bytes. */
+  /** A partially received request counts as making progress each time this many bytes arrive. */
   memoryStepBytes: 16 * KIB,
   smallResponseBytesMax: SMALL_RESPONSE_BYTES,
   /** For each size class, its largest response and its budget for unread responses. */
@@ -241,20 +275,30 @@ export const limits = {
     [16 * MIB, withinMemory(512 * MIB, 1 / 8)],
     [Number.POSITIVE_INFINITY, withinMemory(512 * MIB, 1 / 16)],
   ],
-  /** Responses to writes use this size class instead of the second of `responseClasses`. */
+  /**
+   * The size class for medium-sized responses to writes, which thus never queue behind reads: its
+   * largest response, and its budget for unread responses.
+   */
   writeResponseClass: [2 * MIB, withinMemory(256 * MIB, 1 / 16)],
-  /** Limits the total worst-case response size of writes in flight without a reservation. */
+  /**
+   * Writes may skip reserving memory for their responses, as long as the worst-case responses of
+   * all such writes in flight total at most this size.
+   */
   unreservedWriteBytesMax: withinMemory(128 * MIB, 1 / 32),
   /**
-   * A stream that keeps others waiting is reset once its client has taken nothing for this long.
-   * On a slow link, the kernel may ask for more only after it has sent over a megabyte.
+   * A stream whose client has read nothing for this long is reset if it keeps other calls waiting.
+   * The timeout is long because progress on a slow link shows late: the kernel may accept more data
+   * only after it has sent over a megabyte.
    */
   responseStallMs: 30_000,
-  /** Replaces `responseStallMs` for small responses and for those to writes. */
+  /** The longer stall timeout that replaces `responseStallMs` for small and write responses. */
   responseAbandonedMs: 300_000,
   /** For this long after a large response was written, a shutdown assumes that it is being read. */
   responseInFlightMs: 10_000,
-  /** The total buffer size that backed-up sockets share. Each gets `socketBufferBytes` or more. */
+  /**
+   * The buffer space that is divided among all sockets with unsent data. Each socket's share is at
+   * least `socketBufferBytes`.
+   */
   socketsBufferedBytes: withinMemory(32 * MIB, 1 / 64),
   /** A socket reports backpressure at this size. Smaller backlogs are not charged to a budget. */
   socketBufferBytes: 16 * KIB,
@@ -273,13 +317,16 @@ export const limits = {
   tlsHandshakesMax: 2000,
   /** The kernel queues this many connections for a listener, or `net.core.somaxconn` if less. */
   listenBacklog: 4096,
-  /** How long a shutdown waits for calls, unless a response is still being read. */
+  /**
+   * How long a shutdown waits for open calls. While a client may still be reading a response, it
+   * waits up to the request timeout instead.
+   */
   closeGraceMs: 1000,
   /** etcd: milliseconds that a client may take to send the head of an HTTP request. */
   httpHeadersTimeoutMs: 300_000,
   /** etcd: idle time before a rejected connection is closed, so the client can read the error. */
   httpLingerMs: 500,
-  /** A connection whose client has stopped sending is closed once nothing is sent for this long. */
+  /** After a client half-closes its connection, the server closes it once it is idle this long. */
   halfClosedIdleMsMax: 10_000,
   /** Maximum number of pipelined HTTP/1.1 requests waiting on one connection. */
   httpPipelinedMax: 100,
@@ -289,7 +336,10 @@ export const limits = {
   httpHeaderBytesMax: 256 * KIB,
   /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
   h2StreamsMax: 200_000,
-  /** Open streams in the process, beyond which a connection may have only `h2StreamsMin`. */
+  /**
+   * Once the process has this many open HTTP/2 streams, a connection that already has
+   * `h2StreamsMin` of them is refused new ones.
+   */
   h2StreamsTotalMax: withinMemory(8192 * MIB, 1) / (8 * KIB),
   h2StreamsMin: 100,
   h2StreamWindowBytes: 1 * MIB,
@@ -299,7 +349,7 @@ export const limits = {
   /** A connection stops reading while it has more unsent bytes than this. */
   h2UnreadBytesMax: 2 * MIB,
   h2HeaderBlockBytesMax: 64 * KIB,
-  /** CONTINUATION frames of one header block. */
+  /** Maximum number of HTTP/2 CONTINUATION frames in one header block. */
   h2ContinuationsMax: 16,
   /** Burst and rate limit per connection for client resets, stream errors and SETTINGS frames. */
   h2ResetsBurstMax: 10_000,
@@ -310,11 +360,11 @@ export const limits = {
   h2DrainTimeoutMs: 5000,
   /** Milliseconds that a closing connection may take to send its last bytes. */
   h2LingerMs: 1000,
-  /** Spans queued for export. Further ones are dropped. */
+  /** Maximum number of trace spans queued for export. Further spans are dropped. */
   tracedSpansMax: 2048,
   /** Maximum number of open request spans on one traced stream. */
   tracedRequestsPerStreamMax: 128,
-  /** Bytes of request metadata on one call. */
+  /** Maximum size of the request metadata (headers) of one gRPC call. */
   headerBytesMax: 16 * KIB,
 } as const;
 

@@ -7,8 +7,9 @@ const MIB = 1024 * 1024;
 const MEMORY_BYTES_MIN = 128 * MIB;
 
 /**
- * `constrainedMemory` ignores ancestor cgroups, so we also read the cgroup files. Without a limit,
- * it reports 0, undefined or about 2^64. This module also loads in browsers, which lack `process`.
+ * The process's memory limit. `constrainedMemory` ignores ancestor cgroups, so the cgroup files are
+ * read too. Without a limit, `constrainedMemory` returns 0, undefined or about 2^64. `process` is
+ * optional because this module also loads in browsers.
  */
 export const memoryLimitBytes: number = Math.min(
   globalThis.process?.constrainedMemory?.() || Number.POSITIVE_INFINITY,

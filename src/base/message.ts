@@ -6,6 +6,8 @@
 export type Message = Uint8Array | Pieces;
 
 /**
+ * A protobuf message split into consecutive buffers.
+ *
  * Invariant: no part is empty, and a part ends only between two fields, or after the length of a
  * field. A value of type `bytes` is never split.
  */

@@ -7,7 +7,10 @@
 
 import { type Clock, type Random, type Stop, workClock } from './ports.ts';
 
-/** A kind of choice. Each has its own random sequence, so its timing does not affect the others. */
+/**
+ * What a random choice is about. Each topic has its own random sequence, so an extra draw for one
+ * topic does not change the choices for the others.
+ */
 export type Topic =
   | 'call'
   | 'response'
@@ -19,12 +22,17 @@ export type Topic =
   | 'peer'
   | 'apply';
 
-/** A step waits for up to this many turns of the event loop. */
+/** `soon` delays a callback by up to this many iterations of the event loop. */
 const TURNS_MAX = 8;
-/** One step in this many waits a whole millisecond, so that another process can overtake it. */
+/**
+ * `soon` delays one in this many callbacks by a millisecond, so another process can overtake it.
+ */
 const SLOW_ONE_IN = 4;
 const LANE_STEPS_MAX = 128;
-/** In a stalling lane, one wait in `oneIn` lasts up to `msMax`, enough for several writes. */
+/**
+ * In a `Lane` with the `stalls` option, one in `oneIn` delays lasts up to `msMax`, which is long
+ * enough for several writes to complete meanwhile.
+ */
 const STALL = { oneIn: 12, msMax: 60 } as const;
 
 export class OrderPolicy {
@@ -39,7 +47,7 @@ export class OrderPolicy {
     this.#randomFor = randomFor;
   }
 
-  /** An integer in [0, n). */
+  /** Returns an integer in [0, n) from the topic's random sequence. */
   below(topic: Topic, n: number): number {
     const random = this.#randoms.get(topic) ?? this.#randomFor(topic);
     this.#randoms.set(topic, random);
@@ -55,7 +63,7 @@ export class OrderPolicy {
     return result;
   }
 
-  /** Runs `step` a moment later, as a new goroutine would. It must not throw. */
+  /** Runs `step`, which must not throw, after a short random delay, as a new goroutine would. */
   soon(topic: Topic, step: () => void): void {
     // Responses wait less, because in etcd a response usually arrives before its watch event.
     const isQuick = topic === 'response';
@@ -68,17 +76,20 @@ export class OrderPolicy {
     });
   }
 
-  /** Resolves after the same random delay as `soon`. */
+  /** Resolves after a random delay of a few event loop iterations, or of one millisecond. */
   moment(topic: Topic): Promise<void> {
     return new Promise((resolve) => this.soon(topic, resolve));
   }
 
-  /** Runs `step` at the next tick of a ticker with this period. It must not throw. */
+  /**
+   * Runs `step`, which must not throw, after a random delay of up to `periodMs`. This imitates
+   * waiting for the next tick of a Go ticker.
+   */
   within(topic: Topic, periodMs: number, step: () => void): void {
     this.#wait(step, (run) => workClock(this.#clock).every(1 + this.below(topic, periodMs), run));
   }
 
-  /** Runs the waiting steps, and all later ones at once, because the member is stopping. */
+  /** Runs all delayed callbacks now, and delays no later ones. Called when the member stops. */
   end(): void {
     this.#hasEnded = true;
     for (const run of this.#waiting) run();
@@ -96,7 +107,7 @@ export class OrderPolicy {
   }
 }
 
-/** Steps that run a moment later but in order, like those of one goroutine. */
+/** A queue that runs callbacks after a random delay but in order, as one goroutine would. */
 export class Lane {
   readonly #orderPolicy: OrderPolicy;
   readonly #topic: Topic;
@@ -118,7 +129,7 @@ export class Lane {
     else if (count === 1) this.#runLater();
   }
 
-  /** Drops the waiting steps and all later ones. */
+  /** Discards the queued callbacks, and ignores any that are added later. */
   close(): void {
     this.#isClosed = true;
     this.#steps.length = 0;

@@ -22,7 +22,10 @@ interface Row extends Item {
 }
 
 export class PackedRows implements Iterable<Row> {
-  /** The bucket letter if the range lies within one bucket, or ''. The keys in `bytes` omit it. */
+  /**
+   * The bucket letter that is omitted from every key in `bytes`, or '' if the rows come from a
+   * range that spans buckets.
+   */
   readonly prefix: string;
   readonly bytes: Buffer;
   /** Offsets into `bytes`: the start of each key and of its value, then the end of the last. */

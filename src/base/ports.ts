@@ -22,7 +22,7 @@ export interface Clock {
   every(ms: number, fn: () => void): Stop;
   /** Runs `fn` once, after pending I/O has been processed. */
   defer(fn: () => void): void;
-  /** Like `every`, but fires even while a test has stopped the clock. Other clocks omit it. */
+  /** Like `every`, but fires even while a test has stopped time. Only test clocks define it. */
   readonly everyAtWork?: Clock['every'] | undefined;
 }
 
@@ -50,7 +50,10 @@ export interface Cancellable {
   readonly cancelled: boolean;
   /** If set, the call's writes are proposed even after it was cancelled. */
   readonly keepsWrites?: boolean;
-  /** Set by the test kit, to learn what etcd would have done to this call (`config/behavior.ts`). */
+  /**
+   * Called when this server spares the call a failure or delay that it would have had on etcd.
+   * `outcome` describes what etcd would have done (`config/behavior.ts`). The test kit sets it.
+   */
   onDeviation?: ((outcome: string) => void) | undefined;
 }
 
@@ -113,7 +116,10 @@ export interface DiskFile {
 export interface RuntimePorts {
   readonly clock: Clock;
   readonly random: Random;
-  /** Awaited between the steps of a long task. It may resolve at once while a time budget lasts. */
+  /**
+   * Lets other work run between the steps of a long task. It may resolve without yielding if the
+   * event loop iteration has time left.
+   */
   readonly yieldToLoop: () => Promise<void>;
 }
 
@@ -123,16 +129,19 @@ export interface Row {
   readonly value: Uint8Array;
 }
 
-/** `value: null` deletes the row. */
+/** A write of one row. A `value` of `null` deletes the row. */
 export interface RowWrite {
   readonly key: RowKey;
   readonly value: Uint8Array | null;
   /**
-   * If false, the caller guarantees that the key occurs only once in the batch, and that the row
-   * has no existing value of `limits.largeValueBytesMin` bytes or more.
+   * Whether the row may already have a value of `limits.largeValueBytesMin` bytes or more; true by
+   * default. Pass false only if it has none, and the key occurs only once in the batch.
    */
   readonly hadLarge?: boolean;
-  /** A deleted row's checksum from `describe`, to save a lookup. Used if `hadLarge` is false. */
+  /**
+   * For a delete, the checksum of the row's old value, as `describe` returned it. It saves the
+   * engine from reading that value, and is used only if `hadLarge` is false.
+   */
   readonly checksum?: number | undefined;
 }
 
@@ -147,7 +156,7 @@ export interface RowRange {
 
 /** A range without a limit on the number of rows. */
 export interface WalkRange extends Pick<RowRange, 'from' | 'to'> {
-  /** In bucket `key`, allows a `KeyValue` to be returned without its value, to save a read. */
+  /** Allows the engine to omit the value from each `KeyValue` of bucket `key`, to save reads. */
   readonly outlines?: boolean;
   /** Allows buffer reuse: each batch of rows is valid only until the next one is requested. */
   readonly isTransient?: boolean;
@@ -171,7 +180,7 @@ export interface DurableRows {
    * `null`, the caller must fall back to `get`.
    */
   readAhead?(key: RowKey): Uint8Array | null;
-  /** The length and a checksum of what `get` would return, without reading a large value. */
+  /** Returns the length and checksum of a row's value. A large value is not read for this. */
   describe?(key: RowKey): RowSummary | null;
   /** Writes the batch atomically and syncs it. Calls must not overlap. */
   write(batch: Iterable<RowWrite>): Promise<void>;
@@ -225,38 +234,40 @@ export interface EngineSnapshot {
  * engine later, in one synced batch together with the applied index.
  */
 export interface Rows {
-  /** Pass `isBulk` in a large read, so that the row evicts no others from a full cache. */
+  /** Returns a row's value. With `isBulk`, for large reads, a full cache evicts nothing for it. */
   get(key: RowKey, isBulk?: boolean): Uint8Array | null;
-  /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
+  /** A `get` that reads ahead, for reading many rows of bucket `key`. The row must exist. */
   getExisting?(key: RowKey, isBulk: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
-  /** To save a lookup, pass the row's value or length as `known`, but only if the row exists. */
+  /** Deletes a row. If the row exists, passing its value or length as `known` saves a lookup. */
   delete(key: RowKey, known?: Uint8Array | number): void;
-  /** Staged and engine rows merged, as they are at the moment of the call. */
+  /** Returns the rows in `range`, including staged changes, as of the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
   /** Yields a range of any size in batches, as it is when the first batch is requested. */
   walk(range: WalkRange): AsyncGenerator<PackedRows>;
 }
 
-/** The owner's interface to the write-behind table, which adds size accounting and flushing. */
+/** Extends `Rows` with size accounting and flushing, which only the table's owner needs. */
 export interface StagedRows extends Rows {
   /** Bytes staged and not yet durable. */
   readonly stagedBytes: number;
   readonly stagedRows: number;
   readonly liveRows: number;
-  /** Bytes of all rows, keys and values. */
+  /** The total size of the keys and values of all rows. */
   readonly liveBytes: number;
   /** The highest `liveBytes` since `forgetPeak`, sampled at each flush and when this is read. */
   readonly peakBytes: number;
   forgetPeak(): void;
-  /** Checksums for verifying a rebuild. `null` for a backend that is never rebuilt. */
+  /**
+   * Checksums of the applied writes, to verify a rebuilt backend. `null` if it is never rebuilt.
+   */
   readonly writes: WriteSums | null;
   /**
    * Durably writes all staged rows and `extra` in one batch. Calls must not overlap. `own` holds
    * member-local rows, which sort before every bucket and are excluded from the totals.
    */
   flush(extra: readonly RowWrite[], own?: readonly RowWrite[]): Promise<void>;
-  /** Opens another write-behind table of the same kind on top of `rows`. */
+  /** Opens a new table with this one's options that stages its writes for `rows` instead. */
   over(rows: DurableRows): Promise<StagedRows>;
 }
 
@@ -271,8 +282,10 @@ export interface SnapshotImage {
 export interface StartupObserver {
   /** Reports that the member has made progress towards serving. It may be called often. */
   progressed(): void;
-  /** The running member has been unable to serve for some time, because it waits for `what`. */
+  /** Reports that the member has been unable to serve for some time because it waits for `what`. */
   waiting(what: string): void;
-  /** An attempt of `--ext-join` has failed for `reason`. `null` means that one has succeeded. */
+  /**
+   * Reports why an attempt to join with `--ext-join` failed, or `null` once an attempt succeeds.
+   */
   blocked(reason: string | null): void;
 }

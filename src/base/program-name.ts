@@ -1,4 +1,7 @@
-/** The server's name in help texts and hints: `etcd` in the archive, and `etcd-node` from npm. */
+/**
+ * Finds the server's command name for help texts and hints: `etcd` if it was installed from the
+ * release archive, and `etcd-node` if from npm.
+ */
 
 import { basename } from 'node:path';
 import { PACKAGE_NAME } from './version.ts';

@@ -42,7 +42,7 @@ export function reached(state: RareState): void {
   listener?.(state);
 }
 
-/** Sets the one listener, or removes it. */
+/** Sets the listener that `reached` calls, replacing any earlier one. `null` removes it. */
 export function onRareState(next: typeof listener): void {
   listener = next;
 }

@@ -5,7 +5,7 @@ import { readSync } from 'node:fs';
 const RETRY_MS = 1;
 const CHUNK_BYTES = 64 * 1024;
 
-/** Like `readSync`, but waits for a slow writer. Returns 0 at the end. */
+/** Like `readSync`, but retries on EAGAIN until data arrives. Returns 0 at the end of the file. */
 export function readBlocking(descriptor: number, buffer: Buffer): number {
   for (;;) {
     try {

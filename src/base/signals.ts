@@ -3,8 +3,9 @@
 import { allowManyListeners } from './host.ts';
 
 /**
- * Runs `work` with a signal that is aborted when one of `sources` is, until `work` settles. Use it
- * for work that repeats: on Node 20, each `AbortSignal.any` leaves a reference in every source.
+ * Runs `work` with a signal that aborts when any of `sources` does, and then stops listening to
+ * them. For repeated work, prefer it to `AbortSignal.any`, which on Node 20 leaks a reference in
+ * every source on each call.
  */
 export async function withAnySignal<T>(
   sources: readonly AbortSignal[],

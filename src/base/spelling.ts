@@ -3,7 +3,7 @@
 /** The largest edit distance that counts as a typo. Swapping two letters takes two edits. */
 export const DISTANCE_MAX = 2;
 
-/** The most similar name, or else the only one that completes `typed`. */
+/** Returns the closest name within typo distance, or else the only name that completes `typed`. */
 function nearestTo(typed: string, names: readonly string[]): string | undefined {
   const wanted = typed.toLowerCase().replaceAll('_', '-');
   if (wanted.length <= DISTANCE_MAX) return undefined;
@@ -15,7 +15,7 @@ function nearestTo(typed: string, names: readonly string[]): string | undefined 
   return nearest ?? (longer.length === 1 ? longer[0] : undefined);
 }
 
-/** A line to append to the error about an unknown flag, or nothing. */
+/** Returns a "Did you mean" line for an unknown flag's error, or '' if no name is similar. */
 export function suggestFlag(typed: string, names: readonly string[]): string {
   const meant = nearestTo(typed, names);
   return meant === undefined ? '' : `\nDid you mean --${meant}?`;

@@ -4,7 +4,7 @@
  * should therefore take only a few tenths of a millisecond.
  */
 
-/** Items sorted, or merged, in one step. */
+/** The number of items that a sort orders or merges between two yields. */
 const SORTED_PER_STEP = 2048;
 
 export type Steps<T> = Generator<void, T, void>;
@@ -16,7 +16,7 @@ export function finish<T>(steps: Steps<T>): T {
   }
 }
 
-/** A stable sort, in steps, that returns the first `max` items. */
+/** Sorts `items` stably, yielding at intervals, and returns the first `max` of them. */
 export function* sorted<T>(
   items: readonly T[],
   compare: (a: T, b: T) => number,
@@ -30,7 +30,10 @@ export function* sorted<T>(
   return yield* sorting.end();
 }
 
-/** Like `sorted`, for items that arrive in batches. It keeps at most `max` items of each batch. */
+/**
+ * Sorts items that arrive in batches, and returns the first `max` of them. To save memory, it keeps
+ * at most `max` items of each batch.
+ */
 export class BatchSorter<T> {
   readonly #compare: (a: T, b: T) => number;
   readonly #max: number;

@@ -6,7 +6,10 @@
 import { buckets } from './buckets.ts';
 import type { Index, RowKey } from './types.ts';
 
-/** The row key prefixes of each part. In the v2 store, only the nodes are checksummed. */
+/**
+ * The parts of the state that have a checksum each, with the key prefixes of their rows. Of the v2
+ * store, only the nodes are checksummed.
+ */
 const PARTS = {
   keys: [buckets.key.letter],
   leases: [buckets.lease.letter],
@@ -23,13 +26,16 @@ const NAMES = Object.keys(PARTS) as Part[];
 const ZERO: Sums = { keys: 0, leases: 0, users: 0, members: 0, alarms: 0, 'v2 keys': 0 };
 const MULTIPLIER = 0x9e37_79b1;
 
-/** The part that a row belongs to, or `null` for timing-dependent and member-local rows. */
+/**
+ * Returns the part of the state whose checksum covers a row. Returns `null` for rows that have no
+ * checksum because they depend on timing or are local to the member.
+ */
 export function partOf(key: RowKey): Part | null {
   return NAMES.find((name) => PARTS[name].some((start) => key.startsWith(start))) ?? null;
 }
 
 export class WriteSums {
-  /** The sums cover the entries after this index. */
+  /** The checksums cover the writes of the Raft entries after this index. */
   since: Index = 0;
   readonly #sums = new Int32Array(NAMES.length);
 
@@ -42,12 +48,15 @@ export class WriteSums {
     return Object.fromEntries(NAMES.map((name, at) => [name, this.#sums[at]])) as Sums;
   }
 
-  /** Adds a new row of bucket `key`. This sum depends on the order of the rows. */
+  /** Adds the checksum of a new row of bucket `key` to the `keys` sum, which is order-dependent. */
   addPair(checksum: number): void {
     this.#sums[0] = mixed((this.#sums[0] as number) ^ checksum) + 1;
   }
 
-  /** Adds a change to any other row. The sum ignores order, which may vary within an entry. */
+  /**
+   * Adds the checksum of a change outside bucket `key` to the sum of `part`. That sum is
+   * independent of order, because the order of changes within one entry may vary.
+   */
   add(part: Part, checksum: number): void {
     const at = NAMES.indexOf(part);
     this.#sums[at] = (this.#sums[at] as number) + mixed(checksum);

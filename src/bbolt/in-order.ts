@@ -62,13 +62,16 @@ export function isInOrder(head: Buffer): boolean {
   const meta = readMeta(head);
   const former = readMeta(head.subarray(PAGE_BYTES));
   if (meta?.pageBytes !== PAGE_BYTES || meta.txid !== TXID) return false;
-  // etcd: any write raises the transaction ID in one of the two meta pages.
+  // etcd: any write raises the transaction ID in one of the two meta pages, so a higher ID means
+  // that the file was modified and its pages may be out of order.
   if (former === null || former.txid > TXID) return false;
   const page = head.subarray(FIRST_PAGE * PAGE_BYTES, HEAD_PAGES * PAGE_BYTES);
   return isLeafOfBuckets(page) && labelIn(page, FIRST_PAGE) !== null;
 }
 
-/** Like `BboltReader.all`, but each result is valid only until the next is requested. */
+/**
+ * Yields each bucket's items from a streamed file. A batch is valid only until the next is read.
+ */
 export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerator<BucketItems> {
   const pages = new Pages(all);
   const meta = readMeta(await pages.take(1));
@@ -215,7 +218,7 @@ class Pages {
 /** Initial buffer size, enough for most pages with their overflow. */
 const BUFFER_BYTES = 256 * 1024;
 
-/** The writer fills unused pages with zeros. */
+/** Whether a page is unused, which `writer.ts` marks by filling it with zeros. */
 function isFree(page: Buffer): boolean {
   return page[0] === 0 && page.equals(NO_PAGE);
 }

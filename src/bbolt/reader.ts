@@ -62,7 +62,7 @@ export class BboltReader {
     this.meta = meta;
   }
 
-  /** Throws `BboltError` if neither meta page is valid. */
+  /** Opens a file at the newer of its valid meta pages. Throws `BboltError` if neither is valid. */
   static async open(source: BboltSource): Promise<BboltReader> {
     const metas: BboltMeta[] = [];
     const take = async (offset: number): Promise<void> => {

@@ -1,6 +1,6 @@
 /**
- * Reads a bbolt file through an LRU cache of blocks. The pages of a new database are mostly in
- * reading order, but years of compactions scatter them.
+ * Reads a bbolt file in large blocks, through an LRU cache. One block would do for a new database,
+ * whose pages are mostly in reading order, but years of compactions scatter the pages.
  */
 
 import { limits } from '../base/limits.ts';

@@ -58,7 +58,7 @@ interface BucketSizes {
   readonly bytes: number;
 }
 
-/** The key length that `leafPagesMax` assumes. Branches are then well under 1% of the file. */
+/** The key length assumed in size estimates. It keeps branch pages well under 1% of the file. */
 const SHORT_KEY_BYTES = 18;
 const CHILDREN_PER_PAGE_MIN = 64;
 const LEVELS_MAX = 8;
@@ -82,7 +82,7 @@ assert(
   'so many children fit into a branch page',
 );
 
-/** An upper bound on the pages of a root that lists these buckets. */
+/** Returns an upper bound on the page count of the root bucket, which lists the buckets `names`. */
 export function rootPagesMax(names: readonly string[]): number {
   let bytes = PAGE_HEADER_BYTES;
   for (const name of names) {
@@ -132,7 +132,7 @@ export class BboltWriter {
     this.putRows(oneItem(key, value));
   }
 
-  /** Like `put`, for many rows. Keys are written without `rows.prefix`. */
+  /** Adds sorted `rows` to the current bucket. Keys are written without `rows.prefix`. */
   putRows(rows: PackedRows): void {
     must(this.#bucket, 'an item lies in a bucket').add(rows);
   }
@@ -239,7 +239,10 @@ function countOf(items: readonly PackedRows[]): number {
   return count;
 }
 
-/** A leaf's data has the same layout as packed rows, so it is copied in bulk. */
+/**
+ * Writes `items` into a leaf page. A leaf stores keys and values in the same layout as
+ * `PackedRows`, so they are copied in bulk.
+ */
 function putItems(page: Buffer, items: readonly PackedRows[], flags: number): void {
   const elements = new DataView(page.buffer, page.byteOffset, page.length);
   let element = PAGE_HEADER_BYTES;

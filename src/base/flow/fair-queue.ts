@@ -18,7 +18,7 @@ import type { Clock } from '../ports.ts';
 
 /** The scheduling state of one connection. */
 export interface Flow {
-  /** The virtual finish time of the connection's last time slice. */
+  /** When the connection's last time slice ended, on the virtual clock that orders the queue. */
   virtualFinishMs: number;
   /** The real duration of the connection's last time slice. */
   lastSliceMs: number;
@@ -32,9 +32,12 @@ interface QueuedWork {
   readonly work: () => void;
 }
 
-/** Caps the time charged for one slice, so that a connection does not pay for a process pause. */
+/**
+ * The most time that a connection is charged for one time slice. Without a cap, a pause of the
+ * whole process would push the connection that happened to be running far back in the queue.
+ */
 const CHARGED_MS_MAX = 0.25;
-/** Caps the time charged for one handshake step, so that a process pause does not count. */
+/** The most time charged for one TLS handshake step, in case the process was paused during it. */
 const HANDSHAKE_CHARGED_MS_MAX = 50;
 
 export class FairQueue {
@@ -50,7 +53,7 @@ export class FairQueue {
   #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
-  /** When an event loop iteration first ended with this time budget used up; `null` until then. */
+  /** When parsing was paused to accept more connections, or `null` if it is not paused for that. */
   #spentMs: number | null = null;
   #hasAccepted = false;
 
@@ -95,9 +98,9 @@ export class FairQueue {
   }
 
   /**
-   * Records an accepted connection. The kernel's backlog may hold more, and Node may accept only
-   * one per iteration. If each iteration spent a full time budget, their clients would time out.
-   * The budget is therefore not renewed while connections arrive, for up to `limits.acceptMsMax`.
+   * Records an accepted connection. More may wait in the kernel's backlog, and Node may accept only
+   * one per event loop iteration, so long iterations would make those clients time out. While
+   * connections arrive, the parse time budget is thus not renewed, for up to `limits.acceptMsMax`.
    */
   noteAccepted(): void {
     this.#hasAccepted = true;
@@ -119,8 +122,8 @@ export class FairQueue {
   #runSlice(flow: Flow, work: () => void): void {
     const beganMs = this.#clock.monotonic();
     flow.asked = [];
-    // Charge the ticks and promise callbacks that `work` triggers to this time slice too, because
-    // streams and calls continue in them.
+    // End the time slice only after the `nextTick` and promise callbacks that `work` triggers,
+    // because they do part of the connection's work.
     afterPromises(() => this.#endSlice(flow, beganMs));
     work();
   }
@@ -140,14 +143,18 @@ export class FairQueue {
     const beganMs = this.#clock.monotonic();
     afterPromises(() => {
       const chargedMs = Math.min(this.#clock.monotonic() - beganMs, HANDSHAKE_CHARGED_MS_MAX);
-      // Drop any time still owed to connections: none was waiting to use it.
+      // Established connections are now owed as much time as the handshake took. Any earlier credit
+      // of theirs is dropped, because none of them was waiting to use it.
       this.#owedMs = Math.min(this.#owedMs, 0) + chargedMs;
       this.#next();
     });
     work();
   }
 
-  /** The virtual finish time of a slice that takes as long as the connection's last one. */
+  /**
+   * Estimates when the connection's next time slice ends on the virtual clock, assuming that it
+   * takes as long as the last one.
+   */
   #nextFinishMs({ virtualFinishMs, lastSliceMs }: Flow): number {
     return Math.max(virtualFinishMs, this.#virtualMs) + Math.min(lastSliceMs, CHARGED_MS_MAX);
   }

@@ -9,7 +9,7 @@ import { limits } from '../limits.ts';
 
 interface BudgetOptions {
   readonly bytesMax: number;
-  /** A holder that stalls for this long is evicted even if the budget is not exceeded. */
+  /** A request that stalls for this long is evicted even if the budget is not exceeded. */
   readonly idleMsMax?: number;
 }
 
@@ -44,7 +44,7 @@ export class MemoryBudget {
     return (bytes) => this.#hold(holder, bytes);
   }
 
-  /** Evicts holders that have stalled for `idleMsMax`. Call it often. */
+  /** Evicts the partially received requests that have stalled for `idleMsMax`. Call it often. */
   tick(): void {
     const { idleMsMax = Number.POSITIVE_INFINITY } = this.#options;
     const nowMs = performance.now();
@@ -67,7 +67,8 @@ export class MemoryBudget {
       this.#holders.delete(holder);
       this.#holders.add(holder);
     }
-    // A holder may cross the limit. Eviction starts when the other holders alone exceed it.
+    // The growing request may take the total over the limit. Evict the longest-stalled requests
+    // only while the total without the growing one exceeds the limit.
     for (const oldest of this.#holders) {
       if (holder.bytes === 0 || this.#bytes - holder.bytes <= this.#options.bytesMax) return;
       this.#evict(oldest);
@@ -115,7 +116,7 @@ export class RequestBudget {
     return true;
   }
 
-  /** Must be called once for each admitted request, with the same size. */
+  /** Frees a request's bytes. Call it once per admitted request, with the size given to `admit`. */
   release(bytes: number): void {
     if (RequestBudget.counts(bytes)) this.#bytes -= bytes;
   }

@@ -7,7 +7,7 @@
  */
 
 const OLDEST_EVERY = 8;
-/** An overload counts as over once no client has left for this many turns. */
+/** An overload is over once this many clients have been served without any client giving up. */
 const OVERLOAD_TURNS = 16;
 
 export interface QueuedClient {

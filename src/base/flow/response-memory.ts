@@ -13,16 +13,16 @@ import { limits } from '../limits.ts';
 import type { Clock } from '../ports.ts';
 import { SizeClass } from './size-class.ts';
 
-/** The estimated size of the objects that track one held piece. */
+/** The estimated size of the objects that track one unsent piece of a response. */
 const PIECE_OVERHEAD_BYTES = 128;
-/** A response up to this size needs no reservation, as the call itself uses as much memory. */
+/** A response up to this size needs no reservation: the call's own objects are already as large. */
 const UNRESERVED_BYTES_MAX = 1024;
 /** Once more than this fraction of a budget is in use, streams buffer as little as they can. */
 const TIGHT_SHARE = 1 / 4;
 const LOGGED_PATH_LENGTH_MAX = 200;
 /**
- * A client counts as active, not paused, if it sends input at least this long after it stopped
- * reading a stream.
+ * A client that has stopped reading a stream may be paused altogether. Input that arrives at least
+ * this long after it stopped reading shows that the client is still running.
  */
 const SIGN_OF_LIFE_MS = 1000;
 
@@ -33,7 +33,7 @@ type ResponseClass = SizeClass<ConnectionAccount>;
 /** The kind of a call. A read can be retried, a write cannot, and a watch is any endless stream. */
 type Kind = 'read' | 'write' | 'watch';
 
-/** Calls that wait for one of a limited number of slots, such as those for backups. */
+/** A queue of calls that wait for a slot under a concurrency limit, such as that of snapshots. */
 export interface SlotQueue {
   readonly waiting: number;
   resetStalled(): void;
@@ -56,7 +56,7 @@ export class ResponseMemory {
   readonly slotQueues: SlotQueue[] = [];
   /** The total request size of the calls that wait for response memory. */
   waitingRequestBytes = 0;
-  /** The time of the last `tick`. Stall checks use it because reading the clock costs more. */
+  /** The time of the last `tick`. Stall checks read it as a cheap substitute for the clock. */
   tickMs: number;
   readonly #bySize: readonly ResponseClass[] = limits.responseClasses.map(
     (sizes) => new SizeClass(sizes),
@@ -77,7 +77,7 @@ export class ResponseMemory {
     return this.#classes.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  /** The number of calls that wait for memory or for a slot. */
+  /** The number of calls that wait for response memory or for a slot under a concurrency limit. */
   get waiting(): number {
     let count = 0;
     for (const { waiting } of this.slotQueues) count += waiting;
@@ -101,7 +101,10 @@ export class ResponseMemory {
     return this.isTight ? limits.streamTightBytesMax : limits.streamBufferedBytesMax;
   }
 
-  /** How many bytes one socket may buffer. Each socket has its own copy of a shared response. */
+  /**
+   * How many bytes one socket may buffer. The limit shrinks as more sockets back up, because each
+   * socket buffers its own copy even of a response that calls share.
+   */
   get socketBytesMax(): number {
     const share = Math.floor(limits.socketsBufferedBytes / (this.backedUp.size + 1));
     return Math.min(Math.max(share, limits.socketBufferBytes), limits.h2SendBufferBytesMax);
@@ -112,7 +115,10 @@ export class ResponseMemory {
     return [...this.connections].some(({ isResponding }) => isResponding);
   }
 
-  /** The current time for socket delivery. It advances even if a test stops the member's clock. */
+  /**
+   * The current time, for estimating whether the kernel is still sending a response. It advances
+   * even if a test stops the member's clock.
+   */
   get socketMs(): number {
     return (this.options.socketClock ?? this.options).monotonic();
   }
@@ -124,7 +130,7 @@ export class ResponseMemory {
     return must(found, 'the last class has no upper size');
   }
 
-  /** Resets the stalled calls that keep others waiting. Call it often. */
+  /** Resets calls whose unread responses have kept other calls waiting too long. Call it often. */
   tick(): void {
     this.tickMs = this.options.monotonic();
     for (const queue of this.slotQueues) if (queue.waiting > 0) queue.resetStalled();
@@ -302,7 +308,7 @@ export class CallAccount {
   /** The size of the request, which stays in memory while the call waits. */
   requestBytes = 0;
   readonly connection: ConnectionAccount;
-  /** Whether the call has had to wait for memory or for a slot. */
+  /** Whether the call has had to wait for memory or for a slot under a concurrency limit. */
   hasWaited = false;
   readonly #memory: ResponseMemory;
   readonly #target: ResponseTarget;
@@ -332,9 +338,12 @@ export class CallAccount {
     return this.#isClosed || this.connection.isClosed;
   }
 
-  // --- producers ---
+  // --- Methods for the code that builds responses ---
 
-  /** Returns another account for the same stream, which can wait in a queue independently. */
+  /**
+   * Returns a second account for the same stream. An account waits in one queue at a time, so a
+   * stream needs one for each size class in which it waits.
+   */
   sibling(): CallAccount {
     const account = new CallAccount(this.connection, this.#target, this.method);
     account.kind = this.kind;
@@ -346,8 +355,8 @@ export class CallAccount {
   }
 
   /**
-   * Returns whether a finished response of `bytes` may be sent now. `turnBytes` is the response
-   * size that a sibling account has already been granted.
+   * Returns whether there is memory to send an already built response of `bytes`. A response of up
+   * to `turnBytes` is always admitted: another account of this stream has reserved memory for it.
    */
   admit(bytes: number, turnBytes = 0): boolean {
     const hasTurn = bytes <= turnBytes;
@@ -412,7 +421,7 @@ export class CallAccount {
     });
   }
 
-  /** Gives up the reservation and the place in the queue. */
+  /** Frees the call's reserved memory, and takes the call out of the queue if it is waiting. */
   release(): void {
     if (this.#waiting === null && this.#reserved === null) return;
     this.#endWait();
@@ -422,7 +431,10 @@ export class CallAccount {
     this.#track();
   }
 
-  /** Ends the wait. The response's size is not known yet, so this reserves the class's maximum. */
+  /**
+   * Wakes this queued call and reserves memory for it. The size of its response is not known yet,
+   * so the reservation is the largest that the size class allows.
+   */
   grant(sizeClass: ResponseClass): void {
     this.#endWait();
     const bytes = Math.min(sizeClass.responseBytesMax, sizeClass.bytesMax);
@@ -448,9 +460,12 @@ export class CallAccount {
     this.#track();
   }
 
-  // --- transports ---
+  // --- Methods for the transports that send responses ---
 
-  /** Charges `piece` to the call until `drop`. An overflow may close the connection at once. */
+  /**
+   * Charges an unsent `piece` of a response to this call, until `drop` is called. If that puts the
+   * size class far over budget, the connection that holds the most is closed, possibly this one.
+   */
   hold(piece: Uint8Array): Held {
     const sizeClass = this.#admitted ?? this.#memory.classOf(piece.length, this.kind);
     const held = { piece, sizeClass };
@@ -464,7 +479,7 @@ export class CallAccount {
     return held;
   }
 
-  /** Called when a piece has been sent. */
+  /** Frees the memory charged for a piece of the response, once the transport has sent it. */
   drop(held: Held): void {
     if (this.#held?.delete(held) !== true) return;
     this.noteProgress();
@@ -493,8 +508,8 @@ export class CallAccount {
    */
   resetIfStalled(waiters: Waiters, stallMs: number, sizeClass?: ResponseClass): boolean {
     const { connection } = this;
-    // A paused client gets the longer timeout if only its own calls wait for the memory. A client
-    // that still sends input gets the normal timeout: it may be a proxy, or have several readers.
+    // A client that neither reads nor sends gets the longer timeout if it blocks only its own
+    // calls. One that still sends gets `stallMs`: it may be a proxy, or have several readers.
     const isAlone = waiters.size === 1 && waiters.has(connection);
     // If the call was queued, its client may have stopped reading long before the response began.
     const stoppedMs = this.hasWaited ? this.#askedMs : this.#progressMs;
@@ -509,10 +524,11 @@ export class CallAccount {
     return true;
   }
 
-  /** When the client last did something that brings it closer to reading this call's response. */
+  /** When the client last read from this call's response, or from one that it may read first. */
   #lastProgressMs(): number {
     const { progressMs, reading } = this.connection;
-    // With an open window, this response only waits behind others, so any read is progress.
+    // If the stream's flow-control window is open, this response is only queued behind others on
+    // the connection, so reading any of them counts as progress.
     if (!this.#target.isWindowClosed) return Math.max(this.#progressMs, progressMs);
     // A client may read concurrent responses in any order, so reading another response counts as
     // progress for this call. Responses requested much later do not count, or a polling client

@@ -11,7 +11,7 @@
 import { assert } from '../assert.ts';
 import { limits } from '../limits.ts';
 
-/** The part of a client connection that a size class uses. */
+/** A client connection that holds response memory, and can be closed for holding too much. */
 interface Holder {
   /** Closes the connection, whose `bytes` of unread responses have overflowed the budget. */
   overflow(bytes: number): void;
@@ -28,7 +28,7 @@ export class SizeClass<Connection extends Holder> {
   readonly isSmall: boolean;
   /** The total bytes that calls hold or have reserved in this class. */
   bytes = 0;
-  /** How many times each large piece is held. */
+  /** Reference counts of large response pieces, so that a shared piece counts once in `bytes`. */
   readonly shared = new Map<Uint8Array, number>();
   /** The bytes that each connection holds or has reserved, including shared pieces. */
   readonly used = new Map<Connection, number>();
@@ -56,8 +56,9 @@ export class SizeClass<Connection extends Holder> {
   }
 
   /**
-   * Charges `bytes` to the connection and, unless they are shared, to the class's total. A negative
-   * number frees memory, which may admit waiting calls.
+   * Charges `bytes` to the connection and to the class's total. `isShared` skips the total, for
+   * bytes that another call holds too. A negative number frees memory, which may admit waiting
+   * calls.
    */
   charge(connection: Connection, bytes: number, isShared = false): void {
     const used = (this.used.get(connection) ?? 0) + bytes;
@@ -105,7 +106,7 @@ export class SizeClass<Connection extends Holder> {
   }
 }
 
-/** Returns the upper size limit of the class for a read response of `bytes`. */
+/** Finds the size class for a read response of `bytes`, and returns its largest response size. */
 export function classBytesMax(bytes: number): number {
   const found = limits.responseClasses.find(([responseBytesMax]) => bytes <= responseBytesMax);
   return found?.[0] ?? Number.POSITIVE_INFINITY;

@@ -11,7 +11,7 @@ import { classBytesMax } from './size-class.ts';
 
 interface Place<Watcher> {
   readonly bytesMax: number;
-  /** The account that waits in the size class's queue, and then holds the reservation. */
+  /** The account that queues for memory on behalf of these watchers, and then holds that memory. */
   readonly account: CallAccount;
   readonly waiting: Set<Watcher>;
   turn: { readonly watcher: Watcher; readonly end: () => void } | null;
@@ -22,7 +22,7 @@ export class WatcherQueue<Watcher> {
   readonly #resume: (watcher: Watcher) => void;
   #places: Place<Watcher>[] = [];
 
-  /** `resume` makes a watcher offer its events again, and must not throw. */
+  /** `resume` must make a waiting watcher retry sending its events, and must not throw. */
   constructor(account: CallAccount, resume: (watcher: Watcher) => void) {
     this.#account = account;
     this.#resume = resume;
@@ -39,8 +39,8 @@ export class WatcherQueue<Watcher> {
   }
 
   /**
-   * Dequeues a watcher that offers events or is cancelled. Returns the response size that was
-   * granted to the watcher, or 0 if it is not the watcher's turn.
+   * Dequeues a watcher that is about to send events or is cancelled. Returns the response size for
+   * which memory has been reserved for this watcher, or 0 if none has.
    */
   leave(watcher: Watcher): number {
     let turnBytes = 0;
@@ -60,7 +60,8 @@ export class WatcherQueue<Watcher> {
       const [watcher] = waiting;
       if (watcher === undefined || !account.hasTurn) continue;
       waiting.delete(watcher);
-      // Wait until the watcher calls `leave`. Its response is charged before this loop continues.
+      // Keep the reservation until the watcher calls `leave`. By the time this loop continues and
+      // frees the reservation, the watcher's response has been charged in its place.
       await new Promise<void>((end) => {
         place.turn = { watcher, end };
         this.#resume(watcher);

@@ -7,7 +7,9 @@ import type { ShortLog } from './log.ts';
 
 export type TlsFiles = ClientFiles;
 
-/** Throws a `CommandError` with Go's message if a file is unreadable or invalid. */
+/**
+ * Builds a TLS context. An unreadable or invalid file throws a `CommandError` with Go's message.
+ */
 export function contextOf(files: TlsFiles, log: ShortLog) {
   try {
     return clientContext(files, log);

@@ -94,7 +94,7 @@ export function readCommand(program: Program, args: readonly string[]): ParsedCo
   const parsed = parse(path, rest);
   if (typeof parsed === 'string') return usageError(parsed);
   const { values, positional } = parsed;
-  // The check above misses an empty argument and arguments after `--`.
+  // Check for an unknown subcommand again: `withoutFlags` skips empty words and those after `--`.
   const [stray] = positional;
   if (stray !== undefined && hasCommands(path)) return unknownCommand(path, stray);
   const call = callOf(path, parsed);
@@ -145,7 +145,7 @@ function withHelp(tree: Program): Program {
         return;
       }
       err(`Unknown help topic [${args.map((arg) => `\`${arg}\``).join(' ')}]\n`);
-      // etcd does not list the --help flag in this case.
+      // After an unknown help topic, etcd's usage text omits the --help flag.
       err(usageOf([root], root.sharedFlags ?? []));
       throw new CommandError(Exit.ERROR, '');
     },

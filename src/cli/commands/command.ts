@@ -18,7 +18,7 @@ export interface Command {
   /** The usage line: the command's own name, followed by its arguments. */
   readonly use: string;
   readonly short: string;
-  /** Replaces `short` in the command's own help. */
+  /** The full description, which the command's own help shows instead of the summary `short`. */
   readonly long?: string;
   readonly examples?: string;
   /**
@@ -28,7 +28,7 @@ export interface Command {
   readonly isExtra?: boolean;
   /** The command is listed but cannot be abbreviated, so existing abbreviations stay unique. */
   readonly needsFullName?: boolean;
-  /** The exit code for a usage error, for commands in which 1 has another meaning. */
+  /** Overrides exit code 1 for usage errors, in commands where 1 means that a check failed. */
   readonly usageExitCode?: number;
   /** The heading under which the program's help lists the command. */
   readonly group?: string;
@@ -36,9 +36,12 @@ export interface Command {
   /** Flags that subcommands inherit. */
   readonly sharedFlags?: readonly Flag[];
   readonly commands?: readonly Command[];
-  /** Requires exactly one argument: any ('one') or one from the list. If absent, `run` checks. */
+  /**
+   * Makes the command require exactly one argument: any value for 'one', or else a value from the
+   * list. Without this field, `run` must validate the arguments itself.
+   */
   readonly args?: 'one' | readonly string[];
-  /** Absent if the command only groups subcommands. */
+  /** Executes the command. It is absent if the command only groups subcommands. */
   readonly run?: (call: Call) => Promise<void> | void;
   /** Returns shell completions for the last argument of `call`. */
   readonly complete?: (call: Call) => Promise<readonly string[]>;
@@ -63,7 +66,7 @@ export interface Program extends Command {
   readonly hints?: Hints;
 }
 
-/** Pairs of an error pattern and a hint. The hint is printed first, so the error stays last. */
+/** Hints for the error messages that match a pattern. A hint is printed before its error. */
 export type Hints = readonly (readonly [error: RegExp, hint: string])[];
 
 /** One invocation of a command: its arguments, validated flag values and output streams. */

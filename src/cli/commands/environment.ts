@@ -9,7 +9,10 @@ import { readValue } from './command-line.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** Unknown variables with `prefix` cause a warning, unless they are listed in `ignored`. */
+/**
+ * Returns `call` with its inherited flags filled in from environment variables. A variable that
+ * starts with `prefix` but names no flag causes a warning, unless it is listed in `ignored`.
+ */
 export function withEnvironment(
   call: Call,
   prefix: string,

@@ -35,7 +35,7 @@ export function pathError(operation: string, path: string, cause: unknown): Erro
   return new Error(`${operation} ${path}: ${reason}`, { cause });
 }
 
-/** Go's filepath.Join. */
+/** Joins the non-empty parts of a path with single slashes, in place of Go's `filepath.Join`. */
 export function join(...parts: readonly string[]): string {
   return parts
     .filter((part) => part !== '')

@@ -4,7 +4,10 @@ import { drainQueues } from '../../log/write-queue.ts';
 
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
-/** On a signal, aborts `work`, lets it clean up, then dies of that signal, as etcd's tools do. */
+/**
+ * Runs `work`. On SIGINT or SIGTERM, aborts it, waits for its cleanup, and then kills the process
+ * with the same signal, as etcd's tools do.
+ */
 export async function interruptible<T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> {
   let ended: NodeJS.Signals | null = null;
   try {
@@ -19,7 +22,10 @@ export async function interruptible<T>(work: (signal: AbortSignal) => Promise<T>
   }
 }
 
-/** Aborts `work` on a signal without killing the process, for work that normally stops this way. */
+/**
+ * Runs `work`, and aborts it on SIGINT or SIGTERM without killing the process. It is for commands
+ * that normally run until the user interrupts them.
+ */
 export async function untilSignal<T>(
   work: (signal: AbortSignal) => Promise<T>,
   onSignal: (signal: NodeJS.Signals) => void = () => undefined,

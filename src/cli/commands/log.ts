@@ -7,7 +7,7 @@ import type { Log } from '../../log/log.ts';
 
 export type ShortLog = Pick<Log, 'info' | 'warn' | 'error'>;
 
-/** `logger` is the component name that appears in each line. */
+/** Returns a log that writes JSON lines to `err`, each with `logger` as its component name. */
 export function logTo(err: (text: string) => void, logger?: string): ShortLog {
   const at =
     (level: string): Log['info'] =>

@@ -21,7 +21,7 @@ const REDRAW_MS = 100;
 const FIRST_DRAW_DELAY_MS = 300;
 const CLEAR_LINE = '\r\x1b[K';
 
-/** `show` formats the total, by default as a size in bytes. */
+/** Creates a progress bar. `show` formats `total` for display, by default as a size in bytes. */
 export function progressOf(
   label: string,
   total: number,

@@ -1,4 +1,4 @@
-/** The text of a failed call, for the output of commands and for the clients of a proxy. */
+/** Formats the error of a failed RPC, for the output of commands and for the clients of a proxy. */
 
 import type { ClientError } from '../../client/errors.ts';
 

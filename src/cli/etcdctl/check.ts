@@ -44,7 +44,10 @@ const SIZES: Readonly<Record<string, Size>> = {
 
 const PERF_SECONDS = 60;
 const CLEANUP_MS = 30_000;
-/** `check perf` needs this share of the target throughput, within these limits on latency. */
+/**
+ * To pass, `check perf` must reach this share of the target throughput, and stay within these
+ * limits on the highest latency and on the standard deviation of the latencies.
+ */
 const PASS = { share: 0.9, slowestSeconds: 0.5, deviationSeconds: 0.1 };
 
 function loadOf(call: Call, loads: Readonly<Record<Size, Load>>): Load {

@@ -255,7 +255,10 @@ function userOf(call: Call): User {
   return loginOf(call.flag('user'), call.flag('password'), 'Password: ', call);
 }
 
-/** Prompts for a missing password. As in etcd, an empty name or password means no login. */
+/**
+ * Returns the credentials from `user` ("name" or "name:password") and the password `given`, and
+ * prompts if neither has a password. As in etcd, an empty name or password means no login.
+ */
 export function loginOf(user: string, given: string, prompt: string, { out }: Call): User {
   if (user === '') return {};
   const colon = user.indexOf(':');

@@ -31,7 +31,7 @@ interface Printer {
   end(total: Row): void;
 }
 
-/** Limit: a table is kept in memory until the widths of its columns are known. */
+/** Limit: the most rows in table output, which is buffered until the column widths are known. */
 const TABLE_ROWS_MAX = 10_000;
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
@@ -94,7 +94,10 @@ class Tally {
     this.#depth = depth;
   }
 
-  /** Counts a key, and returns the rows of the prefixes that no later key can have. */
+  /**
+   * Adds a key to the totals of its prefixes. Returns the totals that are now final: keys arrive in
+   * order, so an earlier prefix that this key lacks cannot occur again.
+   */
   add({ key, liveBytes, historyBytes }: KeySize): readonly Row[] {
     const open = this.#open;
     const separator = this.#separator;

@@ -5,7 +5,7 @@ import { duration, int, isSet, text } from '../commands/flags.ts';
 
 export const FORMATS = ['fields', 'json', 'protobuf', 'simple', 'table'];
 
-/** For commands that contact each endpoint separately. */
+/** The --cluster flag of the commands that send their request to every endpoint. */
 export const clusterFlag = isSet('cluster', 'use all endpoints from the cluster member list');
 
 const skipVerify =

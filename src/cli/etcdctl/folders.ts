@@ -18,7 +18,10 @@ const PAGE_KEYS = 200;
 const COMPLETIONS_MAX = 500;
 const COMPLETION_TIMEOUT_MS = 1000;
 
-/** Yields the distinct keys with `prefix`, cut after the next separator, at one revision. */
+/**
+ * Lists `prefix` like a directory, at one revision. Yields the keys directly under it, and each
+ * subdirectory once, with its trailing separator.
+ */
 export async function* entriesOf(
   client: EtcdClient,
   prefix: string,

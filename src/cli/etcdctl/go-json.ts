@@ -12,7 +12,7 @@ import { goJson as goJsonString } from '../../go-forms/json-text.ts';
 /** The fields that `--hex` prints as hexadecimal strings. */
 const IDS = ['cluster_id', 'member_id', 'ID'];
 
-/** Limit: longer output stays in chunks, since a response can exceed V8's 512 MiB string limit. */
+/** Limit: JSON longer than this is not joined into one string, which V8 limits to 512 MiB. */
 const JOINED_LENGTH_MAX = 128 << 20;
 
 /** JSON text in consecutive chunks. */

@@ -15,11 +15,14 @@ export interface SizesPage {
   readonly sizes: readonly KeySize[];
 }
 
-/** Limit: larger responses are rejected unread. A range request can limit only the key count. */
+/**
+ * Limit: the client rejects a response larger than this without reading it, and asks for fewer
+ * keys. A range request itself can limit only the number of keys, not their size.
+ */
 export const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
 const PAGE_BYTES = 2 * 1024 * 1024;
 const FIRST_PAGE_KEYS = 10;
-/** Pages are large, because etcd counts all remaining keys of the range for each page. */
+/** The most keys per request. It is high because etcd recounts the rest of the range each time. */
 const PAGE_KEYS_MAX = 10_000;
 
 const keySizes = methodOf(Usage.KeySizes);
@@ -57,7 +60,7 @@ async function* sizesFromRanges(
       request = { ...request, limit: Math.ceil(request.limit / 16) };
       continue;
     }
-    // The header has the current revision, not the one that was read.
+    // Keep the first page's revision: later headers have the current one, not the one read.
     const revision = request.revision || (page.header?.revision ?? 0);
     const sizes = page.kvs.map((kv) => {
       const key = keyOf(kv);

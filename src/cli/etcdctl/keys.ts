@@ -307,7 +307,10 @@ export const deleteCommand: Command = {
   },
 };
 
-/** Warns and waits before a two-argument `del` without --range: the user may mean two keys. */
+/**
+ * Warns and pauses before `del a b` without --range. That command deletes the whole range, but the
+ * user may have meant only the two keys.
+ */
 export async function warnBeforeRangeDelete({
   args,
   isSet: has,

@@ -47,7 +47,7 @@ async function runHolding(lock: Hold, program: readonly string[]): Promise<void>
     ETCD_LOCK_REV: String(lock.revision),
   };
   const { spawn } = process.getBuiltinModule('node:child_process');
-  // Node throws some errors of a spawn, and emits the others.
+  // `spawn` throws some errors and emits others as events. The promise catches both kinds.
   const ended = await new Promise<Parameters<typeof problemOf>[1]>((resolve, reject) => {
     const child = spawn(name, args, { env, stdio: ['ignore', 'inherit', 'inherit'] });
     // Unlike etcd's etcdctl, kill the command if the lock is lost: another client may now hold it.

@@ -5,7 +5,7 @@ import { goQuote, saturate } from '../../config/go-text.ts';
 const INT64_MAX = (1n << 63n) - 1n;
 const UINT64_MAX = (1n << 64n) - 1n;
 
-/** Returns the number, or strconv's error message. */
+/** Parses an integer in [min, max]. If it is invalid, returns the error text of Go's strconv. */
 function parse(parser: string, text: string, base: 10 | 16, min: bigint, max: bigint) {
   const fault = (reason: string): string =>
     `strconv.${parser}: parsing ${goQuote(text)}: ${reason}`;
