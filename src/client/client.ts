@@ -35,7 +35,10 @@ export function connect(
   return simulated ?? connectWith(endpoints, options, {});
 }
 
-/** The key of a global through which `simulate` overrides `connect` in every package copy. */
+/**
+ * The key on `globalThis` at which `simulate` installs its replacement for `connect`. A global is
+ * used so that every loaded copy of this package sees the replacement.
+ */
 export const SIMULATED_CONNECT: unique symbol = Symbol.for('etcd-node.simulatedConnect');
 
 /** `connect` with another clock, randomness or transport, for the test kit and the simulator. */

@@ -154,7 +154,10 @@ function adviceFor(text: string): string | undefined {
   return ADVICE_BY_TEXT.find(([{ message }]) => text.endsWith(message))?.[1];
 }
 
-/** Builds an error from a watch's cancel reason. That has no code, so it is looked up by text. */
+/**
+ * Builds an error from a watch's cancel reason. The reason is only text, so the status code is
+ * found by matching it against etcd's error messages.
+ */
 export function errorFromCancelReason(reason: string, method: string): ClientError {
   const known = Object.values(errors).find(({ message }) => reason.endsWith(message));
   const code = reason.includes('code = Unavailable') ? 'UNAVAILABLE' : codeName(known?.code);
@@ -166,7 +169,7 @@ export function codeName(code: number | undefined): CodeName {
   return (found?.[0] ?? 'UNKNOWN') as CodeName;
 }
 
-/** Returns a copy of `error` with `changes` applied, as a `CompactedError` where that applies. */
+/** Returns a copy of `error` with `changes`. etcd's compaction error becomes a `CompactedError`. */
 export function amended(error: ClientError, changes: Partial<Failure>): ClientError {
   const failure = { ...error, ...changes };
   return error.is(errors.compacted) ? new CompactedError(0, failure) : new ClientError(failure);

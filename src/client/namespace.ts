@@ -364,7 +364,10 @@ export class Namespace {
     return (await leaderOf(this.#requester, name, options)).leader;
   }
 
-  /** Yields the current leader, then each new leader or value. Only the first read times out. */
+  /**
+   * Yields the current leader, then each new leader or value. The timeout applies only to reading
+   * the initial leader.
+   */
   observe(
     name: Text,
     options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},

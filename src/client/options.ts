@@ -62,7 +62,10 @@ export const WAIT_OPTIONS = ['signal', 'timeoutMs'];
 export const CALL_OPTIONS = [...WAIT_OPTIONS, 'endpoint', 'repeatable'];
 /** Options that the client's own modules pass to its public methods. */
 const INTERNAL_OPTIONS = ['isBackground', 'onUnanswered'];
-/** Bounds `warned`: a data object passed as options by mistake can have any number of keys. */
+/**
+ * The maximum number of unknown options to warn about. A data object passed as options by mistake
+ * can have any number of keys.
+ */
 const WARNINGS_MAX = 100;
 const warned = new Set<string>();
 

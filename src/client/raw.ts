@@ -66,7 +66,7 @@ export function rpcOf(connection: Streamer): Rpc {
   return Object.fromEntries([...calls, ...streams]) as Rpc;
 }
 
-/** A field's default value, or the decoder of its message type. */
+/** Describes a field's type: by its default value for a scalar, or by its decoder for a message. */
 type Shape = string | number | bigint | Uint8Array | ((reader: Reader) => object);
 
 const EMPTY = new Uint8Array(0);
@@ -105,7 +105,8 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
   const message: Record<string, unknown> = { ...defaults };
   for (const [name, value] of Object.entries(given)) {
     if (value === undefined || value === null) continue;
-    // Unknown fields are skipped unless misspelt, so that a response can be reused as a request.
+    // Skip unknown fields, so that a response can be reused as a request. A name that differs from
+    // a known field only in case or underscores is rejected below.
     if (!Object.hasOwn(message, name) && !isMisspelt(name, message)) continue;
     const fallback = oneOf(`a field of rpc.${path}`, name, message);
     const at = `${path}.${name}`;

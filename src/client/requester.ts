@@ -56,7 +56,7 @@ export interface WatchSink {
 
 /** The timeout covers only creating the watch. After that, it reconnects indefinitely. */
 export interface SubscribeOptions extends Pick<CallOptions, 'signal' | 'timeoutMs' | 'endpoint'> {
-  /** Use a dedicated stream. etcd's progress requests apply to a whole stream. */
+  /** Gives the watch its own stream, so that its progress requests involve no other watch. */
   readonly isAlone?: boolean;
   readonly reportsResume?: boolean;
   readonly isBackground?: boolean;
@@ -71,7 +71,7 @@ export interface Subscription {
 }
 
 export interface SendOptions extends CallOptions {
-  /** Metadata to send instead of the client's token. The gRPC proxy forwards its caller's here. */
+  /** Metadata to send instead of the client's token, such as the token of a proxy's caller. */
   readonly metadata?: Metadata | undefined;
   /** Called before each attempt is sent. */
   readonly onSend?: () => void;
@@ -91,7 +91,10 @@ export interface StreamHandler<Res> {
   message(response: Res): void;
   /** Called once when the stream ends, unless it was cancelled. `error` is null on success. */
   end(error: unknown): void;
-  /** Whether to fail the stream when its endpoint stalls, because it can be reopened elsewhere. */
+  /**
+   * Whether the stream can be reopened on another endpoint. If so, the client fails it when its
+   * endpoint stalls.
+   */
   canMove(): boolean;
 }
 
@@ -100,6 +103,9 @@ export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
   readonly endpoint: string;
   /** The auth metadata that the stream was opened with. */
   readonly credentials: Metadata;
-  /** Probes the endpoint while a response is overdue. Call the returned function on a response. */
+  /**
+   * Declares that a response is due, so that the endpoint's health is probed if it is late. Call
+   * the returned function when the response arrives.
+   */
   expectResponse(): Stop;
 }

@@ -10,7 +10,10 @@ import type { ClientError, Peer } from './errors.ts';
 export interface ClientRuntime {
   readonly clock: Pick<Clock, 'monotonic' | 'every'>;
   readonly random: Random;
-  /** Called for an endpoint's first call, and again after its channel was closed. Does not dial. */
+  /**
+   * Creates a channel without dialing. It is called when an endpoint is first used, and again after
+   * that channel was closed.
+   */
   readonly openChannel: (url: string, options: ChannelOptions) => Channel | Promise<Channel>;
   /** Each live lease registers here, so that an embedded server can report its expiry at once. */
   readonly trackLease?: ((id: bigint, expire: () => void) => Stop) | undefined;
@@ -19,11 +22,14 @@ export interface ClientRuntime {
    * and lock with the non-transient `error`, and drops token and channels. The client stays usable.
    */
   readonly onReset?: ((reset: (error: ClientError) => void) => Stop) | undefined;
-  /** Registers `avoid`, to be called with the endpoints that are known to be cut off. */
+  /** Registers `avoid`, which the test kit calls to steer the client off unreachable endpoints. */
   readonly onCutOff?: ((avoid: (urls: readonly string[]) => void) => Stop) | undefined;
   /** Runs before each call, stream and watch. It throws if simulated code uses a real client. */
   readonly checkCaller?: (() => void) | undefined;
-  /** Receives errors from user callbacks that may reach no caller. They fail a simulation. */
+  /**
+   * Receives errors that user callbacks throw and that no caller may ever see. The simulator uses
+   * it to fail the simulation.
+   */
   readonly onCallbackError?: ((error: unknown) => void) | undefined;
 }
 
@@ -45,7 +51,7 @@ export interface ChannelOptions {
   readonly tls: TlsOptions | undefined;
   readonly keepAlive: KeepAlive;
   readonly answerBytesMax: number | undefined;
-  /** The address to dial instead of the URL's host, which TLS still verifies. */
+  /** The address to dial instead of the URL's host. TLS still verifies the URL's host name. */
   readonly address?: string | undefined;
   readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;
 }
@@ -60,7 +66,10 @@ export interface Channel {
   readonly isConnected: boolean;
   /** The connection's addresses, for error reports. */
   readonly peer?: Peer | null;
-  /** Connects, or rejects with a `ClientError` with `isUnsent`. It may hang until `close`. */
+  /**
+   * Connects, or rejects with a `ClientError` whose `isUnsent` is true. It has no timeout, so it
+   * may stay pending until `close` is called.
+   */
   connect(): Promise<void>;
   /** Sends one request and half-closes. Returns a function that cancels the call. */
   unary(

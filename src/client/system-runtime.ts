@@ -6,7 +6,10 @@ import { systemRandom } from '../platform/random.ts';
 import { usesTls } from './options.ts';
 import type { ClientRuntime } from './runtime.ts';
 
-/** The key of the hook that `simulate` sets on `process`, where every package copy can see it. */
+/**
+ * The key of a hook that throws if simulated code uses a real client. `simulate` sets the hook on
+ * `process`, so that every loaded copy of this package sees it.
+ */
 export const REAL_CALL_CHECK: unique symbol = Symbol.for('etcd-node.realCallCheck');
 
 export const systemRuntime: ClientRuntime = {

@@ -134,7 +134,10 @@ export class Waits {
   }
 }
 
-/** Signals of DOM emulations and polyfills may have no `reason`. */
+/**
+ * Returns the signal's abort reason, or an `AbortError` if it has none, as in some polyfills and
+ * DOM emulations.
+ */
 export function reasonOf(signal: AbortSignal): unknown {
   return signal.reason ?? new DOMException('This operation was aborted', 'AbortError');
 }

@@ -33,7 +33,7 @@ export class JsonScanner {
   /** The offset and kind of the last token read by `scalar`. */
   tokenStart = 0;
   tokenKind: TokenKind = 'word';
-  /** A string's content, or the token as written. */
+  /** The text of the last token: the content of a string, or any other token as written. */
   tokenText = '';
 
   /** If `hasInvalidUtf8` is set, U+FFFD in a string is reported as invalid UTF-8. */

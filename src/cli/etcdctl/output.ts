@@ -24,7 +24,10 @@ type Name = keyof Responses;
 
 export interface Formatters {
   readonly simple: () => readonly Part[];
-  /** The remaining formats are optional. As in etcdctl, a missing one fails only after the RPC. */
+  /**
+   * Every format but `simple` is optional. As in etcd's etcdctl, asking for an unsupported format
+   * fails only after the RPC has run.
+   */
   readonly fields?: () => readonly Part[];
   readonly table?: () => Table;
   readonly json?: () => string | JsonChunks;

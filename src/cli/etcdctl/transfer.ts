@@ -18,7 +18,10 @@ import { withCluster } from './cluster.ts';
 import { completeKeys } from './folders.ts';
 import { ADDITIONS } from './groups.ts';
 
-/** Limit: a page of the largest values must arrive within --command-timeout. */
+/**
+ * Limit: the keys per range request of `export`. A page must arrive within --command-timeout even
+ * if every value has the maximum size.
+ */
 const PAGE_SIZE = 256;
 const TOO_LARGE_TO_IMPORT =
   `Warning: import reads at most ${KEY_FILE_BYTES_MAX / MIB} MiB and ${KEY_FILE_KEYS_MAX} keys; ` +

@@ -265,7 +265,7 @@ interface ChildExit {
 export function problemOf(name: string, { error, status, signal }: ChildExit): string | null {
   if (error !== undefined) {
     const reason = LOOKUP_REASONS[error.code ?? ''];
-    // Go's search of the PATH skips whatever it cannot read or execute.
+    // Go's PATH search skips files that it cannot read or execute, so they count as not found.
     const isMissing = reason !== undefined && !name.includes('/');
     if (isMissing) return `exec: ${goQuote(name)}: executable file not found in $PATH`;
     return `fork/exec ${name}: ${reason ?? error.message}`;

@@ -21,8 +21,9 @@ import {
 } from './consistency.ts';
 
 /**
- * Like `--force-new-cluster`, applies even the entries that are not known to be committed, because
- * the member may have acknowledged them. Returns why the WAL is unusable, or `null` on success.
+ * Applies the WAL entries that `engine` lacks. As with `--force-new-cluster`, that includes entries
+ * not known to be committed, because the member may have acknowledged them. Returns why the WAL is
+ * unusable, or `null` on success.
  */
 export async function applyWal(
   engine: Engine,

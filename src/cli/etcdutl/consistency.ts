@@ -59,7 +59,8 @@ export async function checkConsistency(
   if (await hasMarker({ disk, config }, 'wal-lost')) {
     throw lostWalError(walDir, 'the member lost entries earlier and has not caught up');
   }
-  // A received snapshot is installed before its record is written to the WAL.
+  // The backend may be ahead of the WAL here without being damaged, because a snapshot from a peer
+  // is installed before its record is written to the WAL.
   if (isReceived && applied > log.snapshot.index) return;
   const digest = await readDigest(effective(config).snapDir);
   checkWalReaches(walDir, log, digest);

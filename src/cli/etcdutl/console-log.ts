@@ -1,4 +1,7 @@
-/** The logger of the offline tools. It is separate so that etcdctl loads pino only to restore. */
+/**
+ * Creates the logger of the offline tools. It has its own module so that etcdctl loads the logging
+ * library, pino, only for `snapshot restore`.
+ */
 
 import { createLog } from '../../log/lines.ts';
 import type { Log } from '../../log/log.ts';

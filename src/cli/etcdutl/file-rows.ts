@@ -12,7 +12,10 @@ import type { Row, RowRange, Rows } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 import type { BboltBucket, BboltReader } from '../../bbolt/reader.ts';
 
-/** The buckets in `small` are loaded into memory. `get` finds only their rows. */
+/**
+ * Opens a bbolt file as `Rows`. The buckets in `small` are loaded into memory, and `get` works only
+ * for them. Other buckets must be scanned.
+ */
 export async function openFileRows(
   reader: BboltReader,
   small: readonly Bucket[],

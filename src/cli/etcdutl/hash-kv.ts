@@ -30,7 +30,7 @@ export function hashOfDatabase(source: ReadOnly, hashing: Hashing): Promise<Hash
 async function hashOf(rows: Rows, { revision, yieldToLoop }: Hashing): Promise<HashResult> {
   const store = await KvStore.open(rows, { yieldToLoop });
   const result = await store.hashKv(revision);
-  // etcd: prints the store's error without the server's prefix.
+  // As in etcd's etcdutl, the error is printed without the "etcdserver: " prefix.
   if (result instanceof EtcdError) throw new Error(result.message.replace('etcdserver: ', ''));
   return result;
 }

@@ -7,7 +7,10 @@ import { lockDirectoryOf, namesIn } from './stopped-member.ts';
 
 const WRITABLE_BY_ALL = 0o002;
 
-/** Runs `change`. Files that it creates as root go to the backend's owner, even if it fails. */
+/**
+ * Runs `change`. If the process is root, the files that `change` creates are then given to the
+ * backend's owner, even if `change` fails.
+ */
 export async function keepingOwner(
   database: string,
   walDir: string | null,
@@ -15,7 +18,8 @@ export async function keepingOwner(
 ): Promise<void> {
   const { uid, gid, mode } = statSync(database);
   const user = process.geteuid?.() ?? uid;
-  // Some shared file systems show one owner for all files, and let every user write.
+  // A non-owner may change a world-writable backend, because some shared file systems show one
+  // owner for all files and let every user write.
   if (user === uid || (user !== 0 && (mode & WRITABLE_BY_ALL) !== 0)) return change();
   if (user !== 0) {
     throw new Error(`${database} belongs to user ${uid}; run the command as that user or as root`);
@@ -34,7 +38,7 @@ export async function keepingOwner(
   );
 }
 
-/** Lists files recursively, without following links. An `id` survives a rename. */
+/** Lists files recursively, without following links. `id` identifies a file across renames. */
 function filesIn(directory: string, names = /./): { path: string; id: string; uid: number }[] {
   return namesIn(directory).flatMap((name) => {
     const path = join(directory, name);

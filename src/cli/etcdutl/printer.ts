@@ -12,7 +12,10 @@ interface Printed {
 
 type Print = (result: Printed) => void;
 
-/** etcd: an unknown format is rejected before the command does its work. */
+/**
+ * Returns the printer for `--write-out`. As in etcd, an unknown format is rejected here, before the
+ * command does its work.
+ */
 export function printerOf({ flag, out }: Call): Print {
   switch (flag('write-out')) {
     case 'simple':

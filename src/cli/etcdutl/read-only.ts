@@ -1,6 +1,6 @@
 /**
- * Reads the directory of a stopped member without writing to it, so that it may be full, read-only
- * or another user's. Whatever must be written goes to a scratch directory elsewhere.
+ * Reads the directory of a stopped member without writing to it, which works even if the directory
+ * is full, read-only or another user's. All writes go to a scratch directory elsewhere.
  */
 
 import { accessSync, constants, statSync } from 'node:fs';
@@ -60,7 +60,7 @@ export function readDatabase<T>(
 ): Promise<T> {
   return whileStopped(source, (scratch) => withCopy(source.database, { scratch }, read)).catch(
     (error: Error) => {
-      // etcd: its versions of these commands print only "timeout" if they cannot get the lock.
+      // As in etcd's etcdutl, the error is just "timeout" if the lock cannot be acquired.
       throw error instanceof LockTimeout ? new Error('timeout', { cause: error }) : error;
     },
   );

@@ -1,4 +1,7 @@
-/** The directories that a restore writes to. Either may be a link or a mount point. */
+/**
+ * Checks the data and WAL directories that a restore writes to, and cleans them up if it fails.
+ * Either directory may be a link or a mount point.
+ */
 
 import { lstatSync, readdirSync, rmdirSync } from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';

@@ -65,7 +65,7 @@ interface RestoreOptions {
   readonly revision: number;
   /** The amount to add to the newest revision, which is then marked compacted; 0 does neither. */
   readonly bumpRevision: bigint;
-  /** This size is only logged, since nothing is memory-mapped. */
+  /** The value of `--initial-memory-map-size`. It is only logged: nothing is memory-mapped. */
   readonly memoryMapBytes: number;
   readonly log: Log;
   /** Reports bytes read. The file is read twice: for its hash, and for its rows. */
@@ -149,7 +149,7 @@ interface NewCluster {
   readonly log: BootstrapLog;
 }
 
-/** Rejects if the cluster flags are invalid. */
+/** Derives the new cluster's members and initial WAL from the flags. Rejects invalid flags. */
 export async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   const { name, initialCluster, initialClusterToken } = options;
   const settings: InitialClusterSettings = {
@@ -161,7 +161,7 @@ export async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   try {
     initialClusterUrls(initialCluster);
   } catch (error) {
-    // Unwrap the cause: the outer error is the server's, and says where the URLs came from.
+    // Throw only the URL error itself, without the context that is added for the server's startup.
     throw error instanceof ValueError && error.cause instanceof Error ? error.cause : error;
   }
   const problem = await initialClusterProblem(settings, new PeerUrls(resolveHost, systemClock));
@@ -276,7 +276,10 @@ function positionOf({ members, log }: NewCluster): SnapshotMetadata {
   };
 }
 
-/** Creates the WAL. Its snapshot record makes later members get a snapshot, not just entries. */
+/**
+ * Creates the WAL with a snapshot record. The record makes the leader send a snapshot to members
+ * that join later, which need one because the restored keys are in no log entry.
+ */
 export async function createWal(disk: Disk, dir: string, cluster: NewCluster): Promise<void> {
   const { metadata, entries, hardState } = cluster.log;
   const options = { clock: systemClock };

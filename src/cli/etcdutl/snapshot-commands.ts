@@ -1,6 +1,6 @@
 /**
- * `snapshot status` and `snapshot restore`. etcdctl has them too, so the code that reads and writes
- * backends is loaded only when one of them runs.
+ * Defines `snapshot status` and `snapshot restore` for both etcdutl and etcdctl. To keep etcdctl's
+ * startup fast, the backend code is imported only when one of these commands runs.
  */
 
 import { humanBytes } from '../../go-forms/human-bytes.ts';
@@ -168,7 +168,10 @@ export const restoreCommand = {
   },
 } satisfies Command;
 
-/** Returns 0 for a missing file, which is reported later to keep etcd's order of errors. */
+/**
+ * Returns the file's size, or 0 if it is missing. The restore reports a missing file later, so that
+ * errors come in the same order as in etcd.
+ */
 function fileBytes(path: string): number {
   try {
     return statOf(path).size;

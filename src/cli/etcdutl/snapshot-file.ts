@@ -53,7 +53,10 @@ export async function openSnapshot({ file, bytes }: SnapshotFile): Promise<Bbolt
   }
 }
 
-/** etcd: pages are multiples of 512 bytes, so the file size shows whether a hash follows them. */
+/**
+ * Verifies the SHA-256 at the end of a snapshot. As in etcd, the file size shows whether there is
+ * one, because the bbolt pages before it take a multiple of 512 bytes.
+ */
 export async function checkHash(
   { file, bytes }: SnapshotFile,
   advance: (bytes: number) => void,

@@ -84,7 +84,7 @@ async function bucketsOf(reader: BboltReader): Promise<readonly BboltBucket[]> {
   }
 }
 
-/** Rejects as a restore does if a bucket is missing. */
+/** Rejects if `found` lacks a required bucket, with the same error as `snapshot restore`. */
 async function requireBuckets(found: readonly BboltBucket[]): Promise<void> {
   async function* items(): AsyncGenerator<BucketItems> {
     for (const { name } of found) yield { name, items: NO_ITEMS };

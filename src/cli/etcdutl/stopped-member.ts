@@ -33,7 +33,10 @@ export function namesIn(path: string): readonly string[] {
   }
 }
 
-/** Returns the lock directory, or null for a copied backend or one of an earlier release. */
+/**
+ * Returns the member's lock directory. Returns null if the backend is outside a data directory, or
+ * was written by an earlier release that had no lock directory.
+ */
 export function lockDirectoryOf(database: string): string | null {
   const lock = resolve(database, '..', '..', 'lock');
   const isInDataDir = resolve(database) === resolve(lock, '..', 'snap', 'db');
@@ -86,7 +89,7 @@ async function retryWhileLocked<T>(timeoutMs: number, attempt: () => Promise<T>)
     } catch (error) {
       if (!(error instanceof EngineError) || error.kind !== 'locked') throw error;
       const waited = systemClock.monotonic() - since;
-      // etcd: uses this exact message.
+      // As in etcd, the message for a lock timeout is just "timeout".
       if (timeoutMs !== 0 && waited >= timeoutMs) throw new Error('timeout', { cause: error });
       await pause(systemClock, LOCK_RETRY_MS, signal);
     }

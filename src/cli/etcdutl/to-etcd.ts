@@ -59,8 +59,8 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
   // The engine's lock keeps a member from starting until the conversion is complete.
   const engine = await openDatabase(path, timeoutMs, log);
   try {
-    // Check the WAL first: the new snapshot record would hide a truncation, and etcd would then
-    // vote with an incomplete log.
+    // Check the WAL first. The snapshot record that the conversion appends would make a truncated
+    // WAL look complete, and etcd would then vote with an incomplete log.
     const member = { disk, dataDir, walDir };
     const wal = await readWal(member);
     const get: GetRow = (key) => engine.get(key);

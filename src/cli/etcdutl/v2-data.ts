@@ -10,7 +10,10 @@ import { storedPosition, storedText } from '../../replica/apply/position.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { v2Backend } from '../../v2/backend.ts';
 
-/** Returns why etcd could not serve the v2 data, or `null`. Unapplied `entries` count too. */
+/**
+ * Returns why Go's etcd could not serve the member's v2 data, or `null` if there is no obstacle. It
+ * checks both the backend and the WAL `entries` that are not yet applied.
+ */
 export async function v2Problem(engine: Engine, entries: readonly Entry[]): Promise<string | null> {
   const rows = await RowTable.open(engine);
   const get = rows.get.bind(rows);

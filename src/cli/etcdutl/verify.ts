@@ -26,7 +26,7 @@ import { whileStopped, withVerifiedCopy } from './read-only.ts';
 import { databaseOf, findDatabase } from './stopped-member.ts';
 
 interface VerifyOptions {
-  /** A data directory, or a backend by itself. */
+  /** The path of a data directory, or of just a backend's directory. */
   readonly path: string;
   /** The WAL's directory, or '' for the default. */
   readonly walDir: string;
@@ -37,7 +37,7 @@ interface VerifyOptions {
 interface Finding {
   readonly part: string;
   readonly ok: boolean;
-  /** `unchecked`: the check itself failed, which says nothing about the data. */
+  /** The check's outcome. `unchecked` means that it could not finish, so the data may be fine. */
   readonly result: 'ok' | 'damaged' | 'unchecked';
   readonly detail: string;
 }
@@ -105,7 +105,8 @@ async function verifyBackend(path: string, scratch: string, signal: AbortSignal)
     if (exists(path) && statOf(path).isFile()) throw new Error(FOREIGN);
     throw new DamageError(`there is no backend in ${path}`);
   }
-  // A copy in an older format is migrated when it is opened, which reports damage as notices.
+  // Opening the copy migrates an older format. The migration reports damage through `onNotice`
+  // instead of throwing, so collect those notices.
   const damage: string[] = [];
   const onNotice = (level: string, message: string, fields: unknown): void => {
     if (level === 'error') damage.push(`${message} ${JSON.stringify(fields)}`);

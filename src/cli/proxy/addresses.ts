@@ -73,7 +73,10 @@ async function isSame(listen: Address, endpoint: Address): Promise<boolean> {
   return own === other || (['0.0.0.0', '::'].includes(own) && /^(127\.|::1$)/.test(other));
 }
 
-/** Returns why `url` fails TLS verification for the domain, or null. DNS alone is not trusted. */
+/**
+ * Returns why a discovered `url` fails TLS verification for the domain `servername`, or null if it
+ * passes. The check is needed because DNS records can be forged.
+ */
 async function tlsProblem(
   url: string,
   servername: string,

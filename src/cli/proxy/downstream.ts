@@ -7,7 +7,10 @@ import type { Metadata } from '../../client/runtime.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import { metadataOf, type Upstream } from './upstream.ts';
 
-/** Limit: the client is paused at this many queued requests, and too many bytes fail the call. */
+/**
+ * Limit: reading from a call pauses at this many queued requests. If several queued requests
+ * together exceed `QUEUED_BYTES_MAX`, the call fails.
+ */
 const QUEUED_PAUSE = 16;
 const QUEUED_BYTES_MAX = 32 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 100;
@@ -18,7 +21,10 @@ export class Downstream {
   readonly #upstream: Upstream;
   readonly #ended = new AbortController();
   readonly #requests: Uint8Array[] = [];
-  /** Sizes of the requests last read and of the queued ones, which count against the budget. */
+  /**
+   * The sizes of the requests that are charged to the memory budget: those that `read` last
+   * returned, then those still queued.
+   */
   readonly #admitted: number[] = [];
   #queuedBytes = 0;
   #isHalfClosed = false;

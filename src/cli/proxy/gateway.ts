@@ -12,7 +12,7 @@ import type { Call } from '../commands/command.ts';
 import { type Address, endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
 
 const DIAL_TIMEOUT_MS = 2000;
-/** The last candidate gets a longer timeout, because a slow connection is better than none. */
+/** The last endpoint tried gets a longer timeout, because a slow connection is better than none. */
 const LAST_DIAL_TIMEOUT_MS = 20_000;
 const SOCKET = {
   allowHalfOpen: true,

@@ -100,7 +100,8 @@ function flagProblem({ flag }: Call): string | null {
     return 'invalid advertise-client-url ""';
   if (!/^$|^https?:\/\//.test(flag('metrics-addr')))
     return '--metrics-addr must be an http or https URL';
-  // Ignoring this flag would leave leasing clients with stale data after writes via this proxy.
+  // Reject this flag rather than ignore it: clients of etcd's `leasing` package cache keys, and
+  // writes through this proxy would not invalidate their caches.
   return flag('experimental-leasing-prefix') === ''
     ? null
     : '--experimental-leasing-prefix is not supported';

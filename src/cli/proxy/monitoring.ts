@@ -20,7 +20,7 @@ export interface Page {
 const TEXT = 'text/plain; charset=utf-8';
 const SCRAPE_TIMEOUT_MS = 5000;
 
-/** Returns the handler for a request target. Its promise never rejects. */
+/** Returns a handler that maps a URL path to a health or metrics response, and never rejects. */
 export function monitoring(
   upstream: Upstream,
   services: Services,

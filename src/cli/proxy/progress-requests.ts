@@ -1,4 +1,7 @@
-/** Responds to the progress requests of one client's Watch stream, once all its watchers report. */
+/**
+ * Handles the progress requests of one client's Watch stream. The response is sent once every
+ * watcher on the stream has received a progress response from the cluster.
+ */
 
 import type { Stop } from '../../base/ports.ts';
 import type { Waits } from '../../client/waits.ts';
@@ -43,7 +46,8 @@ export class ProgressRequests {
 
   report(watcher: Watcher, response: WatchResponse): void {
     const revision = revisionOf(response);
-    // As on a member, a watch that starts at a future revision delays the progress response.
+    // As in etcd, a stream gets no progress response while a watch's start revision is in the
+    // future, so such a watcher stays in `#unreported`.
     if (!this.#unreported.has(watcher) || watcher.request.startRevision > revision + 1) return;
     if (this.#lowest === null || revision < revisionOf(this.#lowest)) this.#lowest = response;
     this.remove(watcher);

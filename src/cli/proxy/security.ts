@@ -23,7 +23,8 @@ export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undef
   if (Object.values(files).every((path) => path === ''))
     return rejectUnauthorized ? undefined : { rejectUnauthorized };
   const secureContext = contextOf(files, log);
-  // Refuse a Common Name, because members would treat every caller without a token as that user.
+  // The proxy's client certificate must have no Common Name. Members would take it as a user name,
+  // and give that user's permissions to every caller without a token.
   const name =
     files.cert && commonNameOf(new X509Certificate(normalizePem(readFileSync(files.cert))));
   if (name !== '')
@@ -31,7 +32,10 @@ export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undef
   return { secureContext, rejectUnauthorized };
 }
 
-/** Interprets the flags as for a member's client listener. Returns null if TLS is off. */
+/**
+ * Builds the TLS settings of the proxy's listener, or returns null if TLS is off. The flags mean
+ * the same as the server's client TLS flags.
+ */
 export function listenerTls(
   { flag, isSet }: Call,
   address: string,

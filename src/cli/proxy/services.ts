@@ -29,7 +29,7 @@ import { WatchStream } from './watch-stream.ts';
 const STREAM_WINDOW_BYTES = 4 * 1024 * 1024;
 
 interface ServiceOptions {
-  /** Replaces the cluster's member list. */
+  /** Supplies the members for MemberList responses. If null, the call goes to the cluster. */
   readonly members: (() => Promise<readonly pb.Member[]>) | null;
   /** Turns serializable reads into linearizable ones, so that revisions never go backwards. */
   readonly isOrdered: boolean;
@@ -117,7 +117,8 @@ export class Services {
       }
       return client.end(null);
     }
-    // Reserve memory for a range stream's whole buffer now: a chunk that has arrived cannot wait.
+    // Reserve a range stream's whole buffer before opening it. Once a chunk has arrived it already
+    // occupies memory, so it is too late to wait for the budget.
     const bufferBytes = limits.streamBufferedBytesMax + STREAM_WINDOW_BYTES;
     while (row === KV.RangeStream && !account.isClosed && !account.reserve(bufferBytes)) {
       await account.wait(bufferBytes);

@@ -40,7 +40,10 @@ interface Group {
 export class WatchGroups {
   eventsCoalesced = 0;
   readonly #upstream: Upstream;
-  /** The groups by token, range and options. Several share a key while some are catching up. */
+  /**
+   * The groups, keyed by token, range and options. Groups with the same key are at different
+   * revisions, and merge when one catches up with another.
+   */
   readonly #groups = new Map<string, Set<Group>>();
   readonly #groupOf = new Map<Watcher, Group>();
   readonly #byToken = new Map<string | undefined, { readonly mux: WatchMux; groups: number }>();
@@ -55,8 +58,8 @@ export class WatchGroups {
   }
 
   /**
-   * Adds the watcher to a group. `revision` is one that the cluster has reached. A watcher whose
-   * `next` is 0 gets only new events.
+   * Adds the watcher to a group. `revision` must not exceed the cluster's current revision. A
+   * watcher whose `next` revision is 0 gets only new events.
    */
   attach(watcher: Watcher, revision: number): void {
     const { key, rangeEnd, filters, prevKv } = watcher.request;
@@ -137,8 +140,8 @@ export class WatchGroups {
     if (!canceled)
       return this.#broadcast(group, response, events.map(eventRevision), header?.revision ?? 0);
     for (const watcher of this.#dissolve(group)) {
-      // The group's revision was compacted. A watcher whose own revision was not joins another
-      // group.
+      // If compaction cancelled the group's watch, a watcher that needs no compacted revision moves
+      // to another group. All other watchers get the cancellation.
       if (compactRevision > 0 && watcher.next >= compactRevision)
         this.attach(watcher, compactRevision);
       else watcher.deliver(response);
@@ -167,7 +170,10 @@ export class WatchGroups {
     }
   }
 
-  /** Fails the watchers with UNAVAILABLE. Clients reconnect, and get the real error or log in. */
+  /**
+   * Fails a group's watchers with UNAVAILABLE, which makes their clients reconnect. Each client
+   * then gets the underlying error or logs in again.
+   */
   #fail(group: Group, reason: string): void {
     const error = new EtcdError(Code.UNAVAILABLE, `grpc-proxy: upstream watch failed (${reason})`);
     for (const watcher of this.#dissolve(group)) watcher.fail(error);

@@ -1,4 +1,7 @@
-/** One client's Watch stream: ids, authorization, progress, fragments and backpressure. */
+/**
+ * Serves one client's Watch stream in the proxy. It authorizes watches, assigns their IDs, sends
+ * their events and progress, and pauses them while the client reads too slowly.
+ */
 
 import { errors } from '../../base/errors.ts';
 import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
@@ -60,7 +63,7 @@ export class WatchStream {
     };
   }
 
-  /** Resolves after the last request. As on a member, the watches outlive a half-close. */
+  /** Handles requests until the client half-closes. As in etcd, its watches keep running. */
   async serve(): Promise<void> {
     for (;;) {
       await yieldToLoop();
@@ -143,7 +146,10 @@ export class WatchStream {
     return true;
   }
 
-  /** Removes a watcher. That may send a progress response, so send the cancellation beforehand. */
+  /**
+   * Removes a watcher, which may release a progress response that was waiting for it. Send the
+   * watcher's cancellation first, so that the client does not apply that progress to it.
+   */
   #forget(id: number): void {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;

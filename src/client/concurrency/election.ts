@@ -31,7 +31,10 @@ export async function leaderOf(
   return { leader: response.kvs.map(pairOf)[0] ?? null, revision: revisionOf(response) };
 }
 
-/** Yields each new leader or value. Only the first read times out; later ones retry forever. */
+/**
+ * Yields the leader whenever it or its value changes. The timeout applies only to reading the
+ * initial leader; later reads retry forever.
+ */
 export async function* observe(
   requester: Requester,
   name: Text,

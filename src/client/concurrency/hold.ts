@@ -138,7 +138,10 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  /** Aborts on release, if the key is deleted, the lease may have expired or the client closes. */
+  /**
+   * Aborts when the hold is released, its key is deleted, its lease may have expired, or the client
+   * is closed.
+   */
   get signal(): AbortSignal {
     return this.#ended.signal;
   }
@@ -171,7 +174,10 @@ export class Hold implements AsyncDisposable {
     await this.#leave(this.#requester.timeoutMs);
   }
 
-  /** Returns a revision at which the lock is held. Without `mayWait`, null means it is taken. */
+  /**
+   * Acquires the lock, and returns a revision at which it is held. Returns null if `mayWait` is
+   * false and another contender is ahead.
+   */
   async #acquire(prefix: string, value: Text | null, mayWait: boolean): Promise<number | null> {
     const { signal } = this;
     // If the request is retried, it finds the key that it created and keeps its place in the queue.

@@ -31,7 +31,7 @@ class SharedKeyState {
   modRevision = 0;
   /** The create revision of the last key for which a deletion was sent. */
   deleted = 0;
-  /** Attempts to create the key that got no response, and whose effect has not been seen. */
+  /** The number of create requests that got no response and may still create the key. */
   unanswered = 0;
   entering = 0;
   /** The tail of the promise chain that serializes creations and updates. Null when idle. */
@@ -67,8 +67,8 @@ export class QueueKey {
   }
 
   /**
-   * Creates the key or adopts an existing one. With `onlyIfEmpty`, creating it requires an empty
-   * queue.
+   * Joins the queue by creating the key, or by reusing it if it exists. With `onlyIfEmpty`, the key
+   * is created only if no other contender is queued.
    */
   enter(
     value: Text,
@@ -129,7 +129,8 @@ export class QueueKey {
         const [found] = outcome.results;
         if (found?.createRevision !== this.revision) return false;
         shared.modRevision = found.modRevision;
-        // An earlier attempt was applied, so any other attempt will fail its mod revision check.
+        // The key already has the new value, so an attempt whose response was lost succeeded. Any
+        // attempt still in flight is harmless, because it will fail its mod revision check.
         if (Buffer.compare(found.bytes, bytes) === 0) return true;
       }
     });
@@ -161,7 +162,10 @@ export class QueueKey {
     }
   }
 
-  /** Deletes the unused key. A live lease would keep it forever, so there is no timeout. */
+  /**
+   * Deletes the key once no contender uses it. The deletion has no timeout, because a key left
+   * behind would block the queue for as long as its lease lives.
+   */
   async remove(isBackground: boolean): Promise<void> {
     if (this.#forgetIfGone()) return;
     const { waits } = this.#requester;
@@ -206,7 +210,10 @@ export class QueueKey {
     }
   }
 
-  /** Deletes the key if it has `createRevision`. Otherwise returns it, if it exists, as `found`. */
+  /**
+   * Deletes the key if it was created at `createRevision`. If the key exists with another create
+   * revision, it is kept and returned as `found`.
+   */
   async #delete(
     createRevision: number,
     options: SendOptions | undefined,

@@ -65,7 +65,10 @@ function sizeOf([key, value]: Pair): number {
   return Buffer.byteLength(key) + Buffer.byteLength(value);
 }
 
-/** Moves the largest oversized pair to the front, so that a rejection comes before any write. */
+/**
+ * Moves the largest pair to the front if it exceeds `BATCH_BYTES_MAX`. If the server rejects it as
+ * too large, the bulk write then fails before any key is written.
+ */
 function largestFirst(pairs: readonly Pair[]): readonly Pair[] {
   const [largest] = pairs
     .filter((pair) => sizeOf(pair) > BATCH_BYTES_MAX)

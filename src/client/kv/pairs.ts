@@ -80,7 +80,10 @@ export function bytesOf(text: Text): Uint8Array {
   return typeof text === 'string' ? Buffer.from(text, 'utf8') : checkBytes(text);
 }
 
-/** Checks the type for plain JavaScript. Otherwise a number would be stored as an empty value. */
+/**
+ * Throws unless `bytes` is a `Uint8Array`. Without this check, a number passed from plain
+ * JavaScript would be stored as an empty value.
+ */
 function checkBytes(bytes: Uint8Array): Uint8Array {
   if (types.isUint8Array(bytes)) return bytes;
   const given = bytes === null ? 'null' : typeof bytes;
@@ -110,7 +113,8 @@ export function rangeOf(target: Target): KeyRange {
   if ('limit' in target && target.limit !== undefined)
     throw new TypeError('pass limit in the options, not in the target');
   if ('prefix' in target) {
-    // Ignoring `from` or `to` would select too many keys, or start a watch at the wrong revision.
+    // Reject `from` or `to` beside `prefix`. The caller meant a narrower range or a watch's start
+    // revision, and would silently get neither.
     const { from, to } = target as { readonly from?: unknown; readonly to?: unknown };
     if (from !== undefined || to !== undefined) {
       throw new TypeError(

@@ -40,7 +40,10 @@ export interface Selection {
 
 /** Options of `range`, `getAll` and `keys`. */
 export interface RangeOptions extends ReadOptions, Selection {
-  /** Pairs per request. Default: 1000. Only ascending key order is read in pages. */
+  /**
+   * The number of pairs per request. A range in any order but ascending by key is read in a single
+   * request. Default: 1000.
+   */
   readonly pageSize?: number | undefined;
 }
 

@@ -54,7 +54,10 @@ export type Condition = Compare;
 /** The full key, including its namespace prefix, of each condition passed to `pinned`. */
 const pinnedKeys = new WeakMap<Condition, Key>();
 
-/** Binds a single-key condition to the namespace of `requester`, wherever it is used later. */
+/**
+ * Binds a single-key condition to the namespace of `requester`, so that it tests the same key even
+ * in a transaction of another namespace.
+ */
 export function pinned(condition: Condition, requester: Requester): Condition {
   pinnedKeys.set(condition, (requester.prefix + condition.key) as Key);
   return condition;
@@ -95,7 +98,7 @@ export const op = {
       },
     };
   },
-  /** Reads a range in one response. A number is short for `{ limit }`. */
+  /** Reads a range in one response. A number as `selection` is short for `{ limit }`. */
   range(target: Target, selection: number | Selection = {}): Operation<readonly KeyValue[]> {
     const options = typeof selection === 'object' ? selection : { limit: selection };
     warnOfUnknown('op.range', options, RANGE_OPTIONS);
@@ -214,7 +217,10 @@ export class Txn<
     return new Txn(this.#connection, { ...this.#parts, conditions: all });
   }
 
-  /** Adds operations to run if all conditions are true. `txn = txn.do(…)` keeps its type. */
+  /**
+   * Adds operations to run if all conditions are true. The returned transaction can be assigned to
+   * the same variable, as in `txn = txn.do(…)`.
+   */
   do<
     Results extends readonly unknown[],
     All extends Done | [...Done, ...Results] = [...Done, ...Results],

@@ -18,7 +18,10 @@ export interface Address {
   readonly proxy: HttpProxy | null;
 }
 
-/** As in etcd, `//` after `unix:` is optional, and a URL without a scheme uses TLS if `hasTls`. */
+/**
+ * Parses an endpoint URL. As in etcd, `//` after `unix:` is optional, and a URL without a scheme
+ * uses TLS if `hasTls` is true.
+ */
 export function addressOf(
   url: string,
   hasTls: boolean,

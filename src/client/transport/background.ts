@@ -8,7 +8,10 @@ export const BACKGROUND_HEADER = 'etcd-node-background';
 /** Marks a stream that carries only one request and its response. */
 export const SINGLE_REQUEST_HEADER = 'etcd-node-single-request';
 
-/** Watches share a stream, so each request is marked by prepending unknown protobuf field 2047. */
+/**
+ * The prefix that marks one request as a background request: protobuf field 2047, which servers
+ * ignore as unknown. A header would not do, because many watches share one stream.
+ */
 const BACKGROUND_MARKER = Uint8Array.of(0xf8, 0x7f, 1);
 
 export function markedAsBackground(request: Uint8Array): Uint8Array {

@@ -154,8 +154,8 @@ class GrpcChannel implements Channel {
       details.startsWith('Bandwidth exhausted') &&
       !this.isConnected
     ) {
-      // As in grpc-go, this GOAWAY counts as a lost connection. A retry can succeed, because
-      // grpc-js has now doubled its ping interval.
+      // This is how grpc-js reports a GOAWAY for too many pings. As in grpc-go, it counts as a lost
+      // connection. A retry can succeed, because grpc-js has now doubled its ping interval.
       const text = 'the server closed the connection with ENHANCE_YOUR_CALM, as for too_many_pings';
       return new ClientError({ code: 'UNAVAILABLE', text, peer: this.peer });
     }

@@ -37,7 +37,10 @@ const SLOW_MS = 500;
 const KEEP_ALIVE: KeepAlive = { intervalMs: 10_000, timeoutMs: 5000 };
 
 export interface ConnectionOptions extends ConnectOptions {
-  /** A separate timeout for the first login. It is also the minimum of `openTimeoutMs`. */
+  /**
+   * The timeout of the first login, which then does not count against a call's timeout. If it
+   * exceeds `timeoutMs`, it is also the default timeout for opening streams and watches.
+   */
   readonly dialTimeoutMs?: number | undefined;
 }
 
@@ -64,7 +67,7 @@ export class Connection implements Streamer {
   readonly #watches: WatchMux = new WatchMux(this);
   readonly #late = new LateRequests();
   #isLoaded = false;
-  /** The first login's own timeout. Undefined if there is none, or once that login succeeded. */
+  /** The timeout of the first login, if `dialTimeoutMs` sets one. Cleared once it succeeds. */
   #loginTimeoutMs: number | undefined;
 
   constructor(

@@ -14,7 +14,10 @@ import { isEndpointFault } from './retry.ts';
 
 /** A dial fails after this long, so that a retry can replace a connection attempt that hangs. */
 const CONNECT_MS_MAX = 2000;
-/** A timed-out dial may still complete in the background within this time, grpc-go's limit. */
+/**
+ * A dial that timed out continues in the background for up to this total time, which is grpc-go's
+ * connect timeout.
+ */
 const SLOW_CONNECT_MS_MAX = 20_000;
 /** The head start of the preferred endpoint before the others are dialed too. */
 const HEAD_START_MS = 250;
@@ -110,7 +113,10 @@ export class Endpoints {
     for (const url of urls) this.#links.get(url)?.retire();
   }
 
-  /** Retires `link` if its probe fails or exceeds `graceMs`, and another endpoint's succeeds. */
+  /**
+   * Probes the health of `link`. If the probe fails or takes over `graceMs`, probes the other
+   * endpoints too, and switches to the first healthy one.
+   */
   async check(link: Link, graceMs: number, metadata: Metadata): Promise<void> {
     const now = this.#waits.now();
     if (link.isRetired || now < (this.#nextCheckAt.get(link) ?? now)) return;

@@ -26,7 +26,10 @@ export class Link {
     return this.#isRetired;
   }
 
-  /** Tracks a call until the returned function runs. A call that can fail over has `onRetire`. */
+  /**
+   * Counts a call as in flight until the returned function is called. A call that can fail over
+   * passes `onRetire`, which is called when the client stops using this link.
+   */
   track(onRetire?: (error: ClientError) => void): Stop {
     if (this.#isRetired) throw this.#retiredError(true);
     const call = { onRetire };
@@ -53,7 +56,7 @@ export class Link {
     reject: (error: ClientError) => void,
   ): Stop {
     if (!isBidi) return this.channel.unary(path, request, metadata, resolve, reject);
-    // etcd's grpc-proxy drops a stream that is half-closed before the response.
+    // Half-close only after the response arrives, or etcd's grpc-proxy would drop the stream.
     let hasResponse = false;
     const headers = { ...metadata, [SINGLE_REQUEST_HEADER]: 'true' };
     const stream = this.channel.stream(path, headers, {

@@ -20,7 +20,10 @@ export function backoffMs(failures: number, random: Random): number {
   return ms - random.below(ms / 5);
 }
 
-/** Detects idempotent requests that are unsafe to retry, since a late copy could undo a write. */
+/**
+ * Detects requests that are idempotent but still unsafe to retry, because the first attempt could
+ * arrive after the retry has succeeded, and undo a later write.
+ */
 export class LateRequests {
   #choosesLeaseIds = false;
 

@@ -10,8 +10,9 @@ import { backoffMs, isTransient } from './retry.ts';
 export type Requests<Req> = Iterable<Partial<Req>> | AsyncIterable<Partial<Req>>;
 
 /**
- * An explicit `timeoutMs` limits the whole stream, while the client's default limits only opening
- * it. If `requests` is an array, transient failures before the first response are retried.
+ * Sends `requests` on a new stream, and yields the responses. An explicit `timeoutMs` limits the
+ * whole stream, while the client's default limits only opening it. If `requests` is an array,
+ * transient failures before the first response are retried.
  */
 export async function* streamOf<Req, Res>(
   connection: Streamer,

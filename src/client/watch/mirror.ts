@@ -50,7 +50,10 @@ export class Mirror implements AsyncDisposable {
   readonly #stopped = new AbortController();
   #pairs = new Map<string, KeyValue>();
   #revision = 0;
-  /** An outage interrupted the list, so its pages may be from different stores. */
+  /**
+   * Whether an outage interrupted the paged read of the range. The store may have been restored
+   * meanwhile, so the pages may not belong together.
+   */
   #wasListInterrupted = false;
 
   private constructor(requester: Requester, target: Target, options: MirrorOptions) {
@@ -134,7 +137,7 @@ export class Mirror implements AsyncDisposable {
       }
     } catch (error) {
       if (!lacksRevision(error)) throw error;
-      // Retry without paging: a single request cannot lose its revision between pages.
+      // The first page's revision is no longer available, so read the range in a single request.
       return this.#list({ ...options, pageSize: 0 });
     }
     this.#pairs = pairs;
@@ -167,7 +170,10 @@ export class Mirror implements AsyncDisposable {
     }
   }
 
-  /** Detects a restored store by its contents, since its cluster ID and revision may not differ. */
+  /**
+   * Whether the server's range equals the local copy. This detects a restored store even if its
+   * cluster ID and revision are unchanged.
+   */
   async #matches(options: RangeOptions): Promise<boolean> {
     let count = 0;
     for await (const { kvs } of pagesOf(this.#requester, this.#target, options)) {

@@ -30,7 +30,10 @@ import { backoffMs, isInconclusive } from '../transport/retry.ts';
 import { cancellationOf, eventRevision, WATCH_DEFAULTS } from './events.ts';
 import { WatchProgress } from './watch-progress.ts';
 
-/** The maximum number of streams. A stream whose token expired stays open for its watches. */
+/**
+ * The maximum number of open watch streams. When a stream's token expires, new watches need a new
+ * stream, while the old one stays open for its existing watches.
+ */
 const STREAMS_MAX = 8;
 /** etcd: the watch ID of a response that applies to the whole stream. */
 export const NO_WATCH_ID = -1;
@@ -41,7 +44,10 @@ interface Watch {
   readonly stopListening: Stop;
   readonly reportsResume: boolean;
   readonly isBackground: boolean;
-  /** The value of `#outages` when the watch was requested or last created. */
+  /**
+   * The number of stream failures (`#outages`) when the watch was requested or last created. A
+   * higher count at its next creation means that the watch is resuming after an outage.
+   */
   outages: number;
   state: 'running' | 'paused' | 'over';
   /** The revision to resume from. Without a start revision, it is 0 until the watch is created. */
@@ -116,7 +122,7 @@ export class WatchMux {
     return new WatchMux.#Handle(this, watch);
   }
 
-  /** `Subscription` is a class, because four closures per watch would take much more heap. */
+  /** A watch's handle. It is a class, because four closures per watch would take far more heap. */
   static readonly #Handle = class implements Subscription {
     readonly #mux: WatchMux;
     readonly #watch: Watch;
@@ -156,7 +162,8 @@ export class WatchMux {
     watch.stopTimeout = this.#connection.waits.after(
       timeoutMs ?? this.#connection.openTimeoutMs,
       () => {
-        // Restart the default timeout if other watches were created meanwhile: the queue is moving.
+        // Watches are created one at a time. If others were created meanwhile, this one is only
+        // waiting its turn, so restart the default timeout.
         if (timeoutMs === undefined && creations < this.#creations)
           this.#startTimeout(watch, timeoutMs);
         else
@@ -343,7 +350,10 @@ export class WatchMux {
     } else this.#deliver(watch, response);
   }
 
-  /** Confirms a rollback by a linearizable read, since a lagging member also has a low revision. */
+  /**
+   * Fails the watch if the store's revision is below one that the watch has seen. The read is
+   * linearizable, so that a lagging member is not mistaken for a rollback.
+   */
   async #checkRollback(stream: Stream, watch: Watch): Promise<void> {
     const { seen } = watch;
     const request = { key: watch.request.key || ('\0' as Key), countOnly: true };

@@ -1,6 +1,6 @@
 /**
- * Progress requests on one watch stream. A progress response claims that all watches of the stream
- * have received all events up to its revision. It is delivered only to those for which that holds.
+ * Handles progress requests on one watch stream. A progress response claims that every watch has
+ * received all events up to its revision, so it is delivered only to watches that really have.
  *
  * etcd: early releases of 3.4 and 3.5 respond immediately, ahead of pending events. Their response
  * is held back until events stop arriving. That is a heuristic, so a response to a progress request
@@ -17,7 +17,10 @@ import type { OpenStream, Streamer } from '../requester.ts';
 import { streamMethods } from '../rpc.ts';
 import { WATCH_DEFAULTS } from './events.ts';
 
-/** The wait between checks for pending events. etcd syncs its unsynced watchers every 100 ms. */
+/**
+ * The wait between checks for pending events. It exceeds the 100 ms interval at which etcd sends
+ * events to unsynced watchers.
+ */
 const ROUND_MS = 150;
 const QUIET_ROUNDS = 2;
 /** Caps the count of outstanding requests, because the server ignores some and never responds. */
@@ -61,8 +64,8 @@ export class WatchProgress<W extends Watch> {
   }
 
   /**
-   * Makes a new watch skip the responses to earlier progress requests. etcd: in every release,
-   * `created` can overtake those responses.
+   * Makes a new watch skip the responses to earlier progress requests, which do not cover it. etcd:
+   * every release may send those responses after the watch's `created` response.
    */
   created(watch: W): void {
     if (this.#unanswered > 0) this.#staleResponses.set(watch, this.#unanswered);
@@ -84,7 +87,10 @@ export class WatchProgress<W extends Watch> {
     return remaining > 0;
   }
 
-  /** If `work` fails, the progress request gets no response, which etcd's API allows. */
+  /**
+   * Runs `work`, and defers new progress requests until it finishes. If it fails, the pending
+   * requests get no response, which etcd's API allows.
+   */
   #run(work: () => Promise<void>): void {
     this.#isBusy = true;
     const finish = (requestsAgain: boolean): void => {
@@ -127,9 +133,9 @@ export class WatchProgress<W extends Watch> {
   }
 
   /**
-   * Returns whether the server sends progress ahead of pending events, which shows in its
-   * responding on a stream without watches. The probe also creates a watch, so it waits while etcd
-   * is syncing watchers.
+   * Returns whether the server sends progress responses ahead of pending events. Only such a server
+   * responds to a progress request on a stream without watches, so the probe sends one on a new
+   * stream. It then creates a watch and awaits `created`, which etcd delays while syncing watchers.
    */
   #probe({ request }: W): Promise<boolean> {
     const { waits, timeoutMs } = this.#connection;

@@ -61,7 +61,8 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     const { from = 0, previous: prevKv = false } = options;
     const { key, rangeEnd } = rangeOf(target);
     const startRevision = wholeNumber('from', from);
-    // Progress notifications keep an idle watch ahead of compaction.
+    // Progress notifications advance the revision from which an idle watch resumes. Without them,
+    // that revision could be compacted by the time of a reconnect.
     const request = { key, rangeEnd, startRevision, prevKv, progressNotify: true };
     this.#requester = requester;
     this.#key = key;
@@ -163,7 +164,10 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       });
   }
 
-  /** Detects a replaced store. A restore can keep the cluster ID, so the last event is reread. */
+  /**
+   * Whether the store was replaced during an outage. A restore can keep the cluster ID, so this
+   * also checks that the store's history still contains the watch's last event.
+   */
   async #isReplaced(seen: number, isOtherCluster: boolean): Promise<boolean> {
     const last = this.#last;
     if (last !== null) {
@@ -177,7 +181,8 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       }
     }
     if (!isOtherCluster) return false;
-    // After a restore with --mark-compacted, let the watch fail with `CompactedError` instead.
+    // The cluster ID changed, so the store was replaced. But if the next revision is compacted, as
+    // after a restore with --mark-compacted, let the watch fail with `CompactedError`.
     return !((await this.#readAt(bytesFromKey(this.#key), seen + 1)) instanceof CompactedError);
   }
 

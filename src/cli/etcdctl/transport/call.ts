@@ -24,7 +24,10 @@ export class Call implements ChannelStream, StreamEvents {
   /** Undelivered data. Limit: one message, plus the flow-control window while paused. */
   #chunks: Buffer[] = [];
   #bytes = 0;
-  /** The bytes needed to continue: first the length prefix, then the prefix and its message. */
+  /**
+   * How many bytes must be buffered before parsing continues: the size of gRPC's length prefix,
+   * plus the message's size once that is known.
+   */
   #needed = PREFIX_BYTES;
   #hasHeaders = false;
   /** Set if the response is not gRPC. */

@@ -1,6 +1,6 @@
 /**
- * etcdctl's gRPC channel. Loading `node:http2` and grpc-js takes longer than all the rest of a
- * command, so it speaks HTTP/2 on a plain socket, with the server's parsers.
+ * etcdctl's gRPC channel, which speaks HTTP/2 on a plain socket with the server's parsers. It
+ * avoids `node:http2` and grpc-js, which take longer to load than the rest of a command takes.
  */
 
 import type { Stop } from '../../../base/ports.ts';

@@ -24,7 +24,7 @@ const TYPE_NAMES = new Map<number, string>(
   Object.entries(FrameType).map(([name, type]) => [type, name]),
 );
 
-/** `nextId` is the lowest stream ID that the client has not used. */
+/** Throws if a frame header is invalid. `nextId` is the client's lowest unused stream ID. */
 export function checkFrame(
   type: number,
   flags: number,

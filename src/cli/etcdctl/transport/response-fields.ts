@@ -8,7 +8,7 @@ import type { Failure } from './failures.ts';
 
 type Fields = readonly HeaderField[];
 
-/** From gRPC's doc/http-grpc-status-mapping.md. */
+/** Maps HTTP statuses to gRPC codes, as in gRPC's doc/http-grpc-status-mapping.md. */
 const CODE_OF_HTTP_STATUS: Readonly<Record<string, CodeName>> = {
   400: 'INTERNAL',
   401: 'UNAUTHENTICATED',
@@ -25,7 +25,10 @@ function field(fields: Fields, wanted: string): string | undefined {
   return fields.findLast(({ name }) => name === wanted)?.value;
 }
 
-/** Returns a violation of RFC 9113, 8.1 to 8.3, or null. `isFirst` is false for trailers. */
+/**
+ * Returns how a header block violates RFC 9113, 8.1 to 8.3, or null if it is valid. `isFirst` is
+ * true for response headers and false for trailers.
+ */
 export function malformation(fields: Fields, isFirst: boolean, isLast: boolean): string | null {
   if (!isFirst && !isLast) return 'a HEADERS frame cannot appear in the middle of a stream';
   for (const [i, { name, value }] of fields.entries()) {

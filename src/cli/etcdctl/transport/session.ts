@@ -66,7 +66,7 @@ export class Session implements FrameSink, StreamSession {
   #unsentAcks = 0;
   readonly #pinger: Pinger;
   readonly #onTooManyPings: () => void;
-  /** The first reason for closing. */
+  /** Why the connection was closed. If there are several reasons, the first is kept. */
   #cause: string | null = null;
   #goAway: string | null = null;
 

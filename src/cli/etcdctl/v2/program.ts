@@ -48,7 +48,7 @@ export const program: Program = {
   },
 };
 
-/** Resolves with the exit code. */
+/** Runs a v2 command line, and resolves with its exit code. */
 export function executeV2(args: readonly string[], output: Output): Promise<number> {
   return execute(program, withDoubleDashes(args), output);
 }

@@ -2,9 +2,9 @@
  * Reads the rows of a damaged backend that match their checksums, and finds the gaps among them.
  *
  * A checksum does not show that a row is current, because a later write or deletion may be lost.
- * Only a matching digest of the row's key range shows that. Where a digest does not match, or the
- * digests are damaged, a row is trusted only if LevelDB's block checksums place the damage
- * elsewhere.
+ * Only a matching digest (the stored row count and checksum sum of a key range) shows that. Where a
+ * digest does not match, or the digests are damaged, a row is trusted only if LevelDB's block
+ * checksums place the damage elsewhere.
  */
 
 import { metaRows } from '../../../base/buckets.ts';
@@ -36,7 +36,10 @@ export interface Damage {
   readonly gaps: readonly Span[];
   /** The rows outside the gaps whose values are damaged, in key order. */
   readonly rows: readonly DamagedRow[];
-  /** The key ranges that have rows according to the digests, or `null` if those are unusable. */
+  /**
+   * The key ranges that should contain rows, according to the backend's per-range digests. It is
+   * `null` if the digests are damaged or outdated.
+   */
   readonly extents: readonly Span[] | null;
   /** Whether the applied index was written by the bulk load of a snapshot, not by a later flush. */
   readonly hasLoadedIndex: boolean;
@@ -56,15 +59,21 @@ interface Tally {
 export class BackendRemains {
   readonly #level: LevelRemains;
   readonly #values: SequentialReader;
-  /** One tally per digest. Empty if the digests do not add up to the head record's total. */
+  /**
+   * The count and checksum sum of the rows read in each key range, to compare with the range's
+   * stored digest. Empty if the digests do not add up to the total in the head record.
+   */
   readonly #tallies: readonly Tally[];
-  /** Sequence number of the head record, which follows each batch's rows; -1 if unusable. */
+  /**
+   * The LevelDB sequence number of the head record, which holds the digests' total and is written
+   * after each batch's rows. It is -1 if that record is unreadable or its total does not match.
+   */
   readonly #headSequence: number;
   #newestSequence = 0;
   #hasLoadedIndex = false;
   #at = -1;
   readonly #damagedRows: DamagedRow[] = [];
-  /** Rows that no digest covers. */
+  /** The keys of rows found outside every digest's key range, where no row should exist. */
   readonly #strays: Span[] = [];
 
   private constructor(level: LevelRemains, digests: readonly Digest[], headSequence: number) {
@@ -158,8 +167,8 @@ export class BackendRemains {
     const isExplained = this.#level.damaged.some((span) => overlap(span, metadata) !== null);
     let gaps = isExplained ? located : [EVERYTHING];
     let extents: Span[] | null = null;
-    // Trust the digests only if no row is newer than the head record. If the newest head record is
-    // lost, LevelDB exposes an older one.
+    // Each batch rewrites the head record after its rows. A row newer than the head record means
+    // that the latest head record is lost, so the digests may be outdated and are not used.
     if (this.#headSequence >= this.#newestSequence) {
       extents = this.#tallies.map(({ digest }) => spanOf(digest));
       const wrong = this.#tallies

@@ -33,16 +33,22 @@ import { noteV2 } from './lost-rows.ts';
 const DEPENDS_ON_LOSS = 'a write in the WAL depends on data that is lost';
 
 export class CatchUp {
-  /** The number of entries that may have raised the member's revision, but not this replay's. */
+  /**
+   * The number of entries that may have created a revision on the original member but created none
+   * in this replay.
+   */
   missedRevisions = 0;
   readonly #target: Rebuilding;
   readonly #losses: Losses;
   /** Keys with the right value, whose version or revisions may differ from the member's. */
   readonly #renumbered = new Set<Key>();
-  /** True if it is unknown which requests an alarm or a permission would have refused. */
+  /**
+   * Whether alarm or auth data is uncertain, so the replay cannot tell which requests the member
+   * refused.
+   */
   #isBlind: boolean;
 
-  /** `isRevisionKnown` says whether `target` is known to be at the revision that the member had. */
+  /** `isRevisionKnown` is false if `target` may be behind the damaged backend's true revision. */
   constructor(target: Rebuilding, losses: Losses, isRevisionKnown: boolean) {
     this.#target = target;
     this.#losses = losses;
@@ -70,7 +76,8 @@ export class CatchUp {
     const covered = footprint.deletes.flatMap((range) => this.#lostIn(range));
     const deletesAll = command.case === 'deleteRange' && state.refusal(command, who) === null;
     const deletable = covered.filter((key) => deletesAll || store.get(key) !== null);
-    // A delete consumes a revision only if it finds a key, which may be one that is lost.
+    // A delete creates a revision only if it finds a key. If the member deleted a key that is now
+    // lost, this replay may find nothing and fall one revision behind.
     const mayDiffer =
       command.case === 'leaseRevoke'
         ? this.#lacksKeys
@@ -136,7 +143,7 @@ export class CatchUp {
     if (kind === 'member' || kind === 'version') return true;
     if (this.#isBlind || (ranges.some(readsHistory) && losses.isHistoryBroken)) return false;
     if (kind === 'auth') return !losses.has('user') && !losses.has('role');
-    // Using a lease takes permission for all keys that are attached to it.
+    // Using a lease needs permission for all its keys, which cannot be checked if keys are lost.
     const isPermitted = !auth.enabled || auth.hasRole(user, ROOT) || !this.#lacksKeys;
     if (command.case === 'leaseRevoke') return isPermitted;
     const knowsLease = (id: LeaseId): boolean =>

@@ -37,7 +37,7 @@ export function overlap(a: Span, b: Span): Span | null {
 export interface Version {
   readonly key: string;
   readonly sequence: number;
-  /** `null` for a deletion. */
+  /** The value that was written, or `null` for a deletion. */
   readonly value: Buffer | null;
 }
 
@@ -60,7 +60,8 @@ export function readDamagedTable(file: Buffer): TableRemains {
   const endDamage = (last: string): void => {
     const span = { first, last };
     if (suspect.length > 0) damaged.push(span);
-    // Drop keys outside the damaged range: they are garbled, and could shadow an intact record.
+    // The table is sorted, so a damaged block's keys must lie between its intact neighbours. Drop
+    // any other key: it is garbled, and could shadow an intact record.
     for (const one of suspect.flatMap((block) => block.versions)) {
       if (covers(span, one.key)) versions.push(one);
     }

@@ -93,8 +93,8 @@ async function positionOf(rows: StagedRows, damage: Damage) {
   const get = rows.get.bind(rows);
   const isExact = POSITION.every((key) => isSure(damage, key));
   const members = await rows.scan({ ...bucketRange(buckets.members), limit: 1 });
-  // The applied index may be another cluster's: a restore loads it with the snapshot, and replaces
-  // it only when it adds the members.
+  // Treat the applied index as unknown if it may be another cluster's. A restore first copies the
+  // source cluster's index from the snapshot, and replaces it only when it adds the members.
   if (damage.hasLoadedIndex && (!isExact || members.length === 0)) {
     return { index: 0, term: 0, isExact: false };
   }

@@ -21,7 +21,7 @@ export interface Loss {
   readonly kind: Kind;
   /** The item's name in latin1, or `null` for an unknown number of items whose names are lost. */
   readonly name: string | null;
-  /** `uncertain`: there may be a readable value, but it may be outdated or deleted. */
+  /** A `lost` item is unreadable. An `uncertain` one may be readable but outdated or deleted. */
   readonly state: 'lost' | 'uncertain';
   readonly reason: string;
 }
@@ -57,7 +57,7 @@ export class Losses {
     else if (!this.keys.has(key)) this.keys.set(key, { state: 'uncertain', reason });
   }
 
-  /** Records any loss other than that of a named key. */
+  /** Records a lost or uncertain item. For a key with a known name, use `loseKey` or `doubtKey`. */
   add(kind: Kind, name: string | null, reason: string, state: Loss['state'] = 'lost'): void {
     this.#others.set(`${kind}\0${name ?? reason}`, { kind, name, state, reason });
     this.#kinds.add(kind);
@@ -77,7 +77,7 @@ export class Losses {
     return found.some(({ state }) => state === 'lost') ? 'lost' : 'uncertain';
   }
 
-  /** Whether a loss of this kind was added. For `key`, only unnamed keys count. */
+  /** Whether `add` recorded a loss of this kind. Keys with known names are in `keys` instead. */
   has(kind: Kind): boolean {
     return this.#kinds.has(kind);
   }

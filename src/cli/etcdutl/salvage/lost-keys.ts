@@ -76,7 +76,7 @@ export function forEach(tree: Tree, visit: (entry: KeyEntry) => void): void {
   });
 }
 
-/** `null` if the row key does not have the form of a revision. */
+/** Returns the revision encoded in a row key, or `null` if the key does not encode one. */
 export function revisionOf(key: string): Revision | null {
   return key.length >= 18 && key.length <= 19 && key[9] === '_' ? readU64BE(key, 1) : null;
 }
@@ -112,7 +112,10 @@ class Names {
   readonly #losses: Losses;
   /** The last damaged record of each key. */
   readonly #last = new Map<Key, KeyState>();
-  /** Maps a record's create revision and version to the revision that overwrote it. */
+  /**
+   * Maps the create revision and version of a value that a damaged record overwrote to the revision
+   * of that damaged record.
+   */
   readonly #overwritten = new Map<string, Revision>();
 
   constructor(evidence: KeyEvidence, losses: Losses) {

@@ -20,7 +20,10 @@ const DAMAGED = 'its record is damaged, and its name may be too';
 const V2_NODE = 'vn';
 const NO_V2 = 'salvage does not save v2 data';
 
-/** Adds to `losses`. Deletes possibly outdated users and roles, unless `keepUncertain` is set. */
+/**
+ * Adds the damaged rows other than v3 keys to `losses`. Deletes possibly outdated users and roles
+ * from `rows`, unless `keepUncertain` is set.
+ */
 export async function findLostRows(
   damage: Damage,
   rows: StagedRows,

@@ -40,7 +40,7 @@ interface RebuildOptions extends LoadOptions {
 
 type RebuildPorts = Omit<Rebuilding, 'engine' | 'state'>;
 
-/** A state that has caught up with the WAL, and still has the keys that are listed as lost. */
+/** The salvaged state after the WAL has been replayed, but before lost keys are removed from it. */
 interface Draft {
   readonly source: 'backend' | 'wal';
   readonly target: Rebuilding;
@@ -130,10 +130,11 @@ async function applyTail(
   const uncommitted = new Losses();
   const lister = new CatchUp(target, uncommitted, true);
   for (const entry of tail.entries) {
-    // A sole member has committed all its entries, but records that only with its next append.
+    // In a one-member cluster every entry in the WAL is committed, even beyond the stored commit
+    // index, which is updated only with the next append.
     const isAlone = memberIds(state.confState).length === 1 && !losses.has('member');
     if (reason === null && entry.index > tail.commit && !isAlone) {
-      // The member may have acknowledged this entry, because the commit index is written lazily.
+      // The stored commit index can lag, so this entry may be committed and acknowledged.
       if (keepUncertain && entryProblem(entry) === null) lister.skip(entry, UNCOMMITTED);
       else reason = UNCOMMITTED;
     }
@@ -159,8 +160,8 @@ async function applyTail(
 }
 
 /**
- * Whether the replay's revision differs from the one that the member recorded at this index, as it
- * may if another release first applied the entries.
+ * Whether the replay's revision differs from the one that the member recorded at the same applied
+ * index. That can happen if the member ran a release that applied the entries differently.
  */
 function contradictsDigest({ target: { state }, catchUp, digest }: Draft): boolean {
   if (state.appliedIndex !== digest?.index || catchUp.missedRevisions > 0) return false;
@@ -182,7 +183,7 @@ async function finishDraft(draft: Draft, { keepUncertain, signal }: RebuildOptio
     store.compact(revision);
     await store.runCompaction(yieldToLoop, signal);
     signal.throwIfAborted();
-    // Skip revisions that clients may already have seen.
+    // Skip the revisions that the replay may have missed, since clients may have seen them.
     revision += catchUp.missedRevisions;
     rows.put(metaRows.scheduledCompactRev, encodeCompactRevision(revision));
     rows.put(metaRows.finishedCompactRev, encodeCompactRevision(revision));

@@ -40,7 +40,7 @@ export interface WalTail {
   /** The consecutive entries after the applied index. */
   readonly entries: readonly Entry[];
   readonly commit: Index;
-  /** Why later entries may be missing, or `null`. */
+  /** Why entries may be missing after the end of `entries`, or `null` if no gap was found. */
   readonly problem: string | null;
   /** The readable entries after the missing ones. */
   readonly later: readonly Entry[];
@@ -88,7 +88,10 @@ class Tail {
   #termAtApplied: Term | null = null;
   /** An upper bound on the entries lost in damaged records since the last readable entry. */
   #skipped = 0;
-  /** Candidate values of the rolling crc; empty if it is unknown. */
+  /**
+   * The possible values of the WAL's rolling CRC before the next record. There are several after a
+   * damaged record, and none at the start.
+   */
   #seeds: readonly number[] = [];
 
   constructor(applied: Applied, lastIndex: Index) {
@@ -130,7 +133,8 @@ class Tail {
     }
     const sums = this.#seeds.map((seed) => crc32c(data, seed));
     const isIntact = sums.includes(crc);
-    // After a mismatch, either the data or the stored crc is wrong, so try both next time.
+    // After a mismatch, either the data or the stored CRC is wrong. The next record's CRC continues
+    // from this one, so keep both the stored and the computed values as seeds.
     this.#seeds = isIntact ? [crc] : [crc, ...sums.slice(0, 2)];
     try {
       if (isIntact) return this.#take(record);
@@ -164,7 +168,8 @@ class Tail {
       this.problem = null;
       if (position < 0) this.#termAtApplied = position === -1 ? entry.term : null;
     } else {
-      // A damaged record may have replaced the previous entry, unless that has this entry's term.
+      // Report a gap if the previous entry is missing, or if a damaged record may have overwritten
+      // it. Raft rules out an overwrite if both entries have the same term.
       const before = this.#entries[position - 1];
       if (before === undefined || (this.#skipped > 0 && before.term !== entry.term)) {
         this.problem ??= `the WAL lacks entries before index ${entry.index}`;
@@ -181,7 +186,8 @@ class Tail {
 
   #addSnapshot({ index, term }: { readonly index: Index; readonly term: Term }): void {
     const position = index - this.#applied.index - 1;
-    // A snapshot record of term 1 comes from a restore, whose keys no entry can supply.
+    // Replay cannot reach a snapshot ahead of the backend if the WAL lacks the snapshot's entry.
+    // Nor can it if the term is 1: that snapshot comes from a restore, whose keys are in no entry.
     if (position >= 0 && (term === 1 || this.#entries[position]?.term !== term)) {
       this.problem ??= `the backend is older than the snapshot at index ${index}`;
     }

@@ -9,9 +9,10 @@ import type { Loaded } from './load.ts';
 const COMPARED = [buckets.authRoles, buckets.authUsers, buckets.key, buckets.lease];
 
 /**
- * Whether the replay has produced every readable record. An entry may have a different result than
- * it had under another release or other flags, and each lost or added write shifts all later
- * revisions. If the backend's position is known, `state` must be at it; otherwise at or beyond it.
+ * Whether the replayed `state` matches every readable record of the damaged backend. It may not if
+ * the member ran another release or other flags: one write with a different result shifts all later
+ * revisions. `state` must be at the backend's applied index, or may be beyond it if that index is
+ * only a lower bound.
  */
 export async function agrees(state: StateMachine, loaded: Loaded): Promise<boolean> {
   const { rows, damage, revision, applied } = loaded;
