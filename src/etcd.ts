@@ -87,8 +87,9 @@ async function main(): Promise<void> {
     await run(config, launched, log);
   } catch (error) {
     if (error instanceof AssertionError) throw error;
-    // A member can learn of its removal while it rebuilds its backend. With --ext-join that stays a
-    // failure, because the member has not checked whether it has a successor.
+    // A member can learn of its removal while it rebuilds its backend, and then exits with 0. With
+    // --ext-join it fails instead: it has not checked whether a newer member took over its peer
+    // URL, and a clean exit would leave that member down unnoticed.
     if (textOf(error) === MEMBER_REMOVED && config.extJoin.length === 0)
       return exitAsRemoved(null, log);
     if (error instanceof DiscoveryError) {
@@ -133,7 +134,7 @@ function hintFor(error: string): { readonly hint?: string } {
   return found === undefined ? {} : { hint: found[1] };
 }
 
-/** `help [COMMAND]` and `version` stand for their flags, as in etcdctl and etcdutl. */
+/** Rewrites `help [COMMAND]` to `--help` and `version` to `--version`, as in etcdctl. */
 function withoutAliases(args: readonly string[]): readonly string[] {
   const [word, ...rest] = args;
   if (word === 'help') return [...rest.filter((name) => !/^(help|version)$/.test(name)), '--help'];
@@ -163,7 +164,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     failsOverFast: true,
     holdsCommits: true,
     wrapPeers: (peers) => peers,
-    // etcdctl's transport loads much faster than grpc-js.
+    // Outgoing gRPC calls use etcdctl's transport, because it loads much faster than grpc-js.
     async openChannel(url, options) {
       const { SocketChannel } = await import('./cli/etcdctl/transport/channel.ts');
       return new SocketChannel(url, options, log);

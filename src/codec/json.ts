@@ -25,7 +25,9 @@ interface FieldPlan extends FieldSchema {
   /** Maps between enum numbers and names. Both are empty unless the field is an enum. */
   readonly enumNames: ReadonlyMap<number, string>;
   readonly enumNumbers: ReadonlyMap<string, number>;
-  /** The nested message's plan. It is resolved lazily, because message types can be recursive. */
+  /**
+   * The field tables of a nested message's type. Set on first use, since types can be recursive.
+   */
   plan: MessagePlan | null;
 }
 
@@ -88,7 +90,10 @@ export function jsonFromWire(message: string, bytes: Uint8Array): string {
 /** The target length of one chunk of JSON output. It is a multiple of 3, for base64. */
 const CHUNK_LENGTH = 96 * 1024;
 
-/** Returns reusable JSON for a part that holds a whole nested message, such as a `KeyValue`. */
+/**
+ * Returns the JSON of `part`, an encoded nested message of the type `message`, such as a
+ * `KeyValue`. Several responses may share the result.
+ */
 type SharedJson = (message: string, part: Uint8Array) => Buffer;
 
 /**
@@ -345,7 +350,7 @@ function parseEnum(field: FieldPlan, { tokenKind, tokenText }: JsonScanner, w: W
   let value: number | undefined;
   if (tokenKind === 'string') {
     value = field.enumNumbers.get(tokenText);
-    // An unknown name is dropped like an unknown field.
+    // An unknown enum name is not an error: the field is skipped.
     if (value === undefined) return true;
   } else if (tokenKind === 'number') {
     const number = integerFromText(tokenText, 'int32');

@@ -106,7 +106,7 @@ export function encodeDeleted(key: Key, modRevision: Revision, pool?: CopyPool):
   return encodeFields(key, 0, modRevision, 0, EMPTY_BYTES, NO_LEASE, pool);
 }
 
-/** `value` of the result is a view into the encoded bytes. */
+/** Decodes all fields. The returned `value` shares its memory with `encoded`. */
 export function decodeKeyValue(encoded: EncodedKeyValue): KeyValue {
   return decode((reader) => readKeyValue(reader, true), encoded);
 }
@@ -156,7 +156,7 @@ export function keyOf({ buffer, byteOffset, length }: EncodedKeyValue): Key {
   return keyWithin(Buffer.from(buffer, byteOffset, length), 0, length);
 }
 
-/** Reads the key of the KeyValue in `bytes[from, to)`, which may be empty in a restored store. */
+/** Reads the key of the KeyValue in `bytes[from, to)`. A restored store may have an empty key. */
 export function keyWithin(bytes: Buffer, from: number, to: number): Key {
   const length = to - from < 2 ? 0x80 : (bytes[from + 1] as number);
   // Fast path: the canonical encoding starts with the key, whose length usually fits in one byte.

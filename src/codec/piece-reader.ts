@@ -31,7 +31,9 @@ export class PieceReader {
     return this.#reader;
   }
 
-  /** Takes the next part, if it consists of exactly the next `length` bytes. */
+  /**
+   * Consumes and returns the next `length` bytes if they are one whole part, or else returns null.
+   */
   takePart(length: number): Uint8Array | null {
     const r = this.current();
     if (r.remaining !== length || this.#part.length !== length) return null;

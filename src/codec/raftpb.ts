@@ -2,9 +2,9 @@
  * Converts Raft messages, entries and state between protobuf (`proto/raftpb/raft.proto`) and the
  * types in `raft/messages.ts`.
  *
- * Records are encoded with their zero scalars, which the tools of etcd 3.7 require in the WAL. A
- * message omits them, as 3.7 omits unused fields. Decoding treats a missing scalar as zero, as
- * all versions do. Terms and indexes saturate at 2^53-1, and IDs are exact.
+ * WAL records include scalar fields that are zero, because the tools of etcd 3.7 require them. Peer
+ * messages omit such fields, as 3.7 omits unused ones. Decoding treats a missing scalar as zero, as
+ * all etcd versions do. Terms and indexes saturate at 2^53-1, and IDs are exact.
  */
 
 import { must, unreachable } from '../base/assert.ts';
@@ -71,7 +71,7 @@ function optionalId(id: bigint): MemberId | null {
 // Entries are sized and written directly into a buffer, because they are the hot path of the WAL
 // and the peer streams. Everything else goes through `Writer`.
 
-/** Bytes of a safe non-negative integer as a varint. */
+/** Returns the number of bytes in the varint encoding of a safe non-negative integer. */
 export function varintSize(value: number): number {
   let size = 1;
   let rest = value;
@@ -125,7 +125,7 @@ export function encodeEntry(entry: Entry): Uint8Array {
   return bytes;
 }
 
-/** The entry's data is a view of `bytes`. */
+/** Decodes a Raft entry. Its `data` shares memory with `bytes`. */
 export function decodeEntry(bytes: Uint8Array): Entry {
   return decode(readEntry, bytes);
 }
@@ -429,8 +429,8 @@ function writeMessage(w: Writer, message: Message): void {
 }
 
 /**
- * Returns `null` for unknown and local-only message types, which etcd also drops when they arrive
- * from the network. Entry data and contexts are views of `bytes`.
+ * Decodes a Raft message. Returns `null` for unknown and local-only types, which etcd also drops
+ * when they arrive from the network. Entry data and contexts share memory with `bytes`.
  */
 export function decodeMessage(bytes: Uint8Array): Message | null {
   const fields = blankFields();
@@ -459,7 +459,10 @@ function readMessageField(r: Reader, fields: Fields, entries: Entry[]): void {
   else r.discard(tag);
 }
 
-/** Reads a vote message's commit hint from two fields that etcd does not use in votes. */
+/**
+ * Reads the index and term of the sender's last committed entry from a vote message. This extension
+ * is carried in `commit` and `rejectHint`, which etcd does not use in votes.
+ */
 function commitHintOf({ commit: index, rejectHint: term }: Fields): CommitHint {
   return index === 0 || term === 0 ? {} : { committed: { index, term } };
 }

@@ -23,10 +23,10 @@ export interface FieldSchema {
   /** protobuf's lowerCamelCase name, which etcd's gateway also reads. */
   readonly json: string;
   readonly kind: FieldKind;
-  /** Full name of the message or enum; empty for scalars. */
+  /** The full name of the field's message or enum type, or '' for a scalar field. */
   readonly type: string;
   readonly repeated: boolean;
-  /** Name of the oneof; empty when outside of one. */
+  /** The name of the oneof that contains the field, or '' if there is none. */
   readonly oneof: string;
   /** Whether the field is included in the audit log. */
   readonly audited: boolean;
@@ -44,9 +44,9 @@ interface Codec {
   readonly decode: (r: Reader) => unknown;
 }
 
-/** Describes an RPC method. `proto/extpb/rule.proto` documents the fields of its rule. */
+/** Describes an RPC method. `proto/extpb/rule.proto` documents its options, such as `callers`. */
 export interface MethodSchema {
-  /** Full name, `etcdserverpb.KV`. */
+  /** The full name of the method's service, such as `etcdserverpb.KV`. */
   readonly service: string;
   readonly name: string;
   /** The gRPC path, such as `/etcdserverpb.KV/Put`. It names the method in logs and metrics. */

@@ -32,7 +32,7 @@ export function encodeSnapFile(snapshot: Snapshot): Uint8Array {
   }, null);
 }
 
-/** Throws `DecodeError` if the file is malformed or its checksum does not match. */
+/** Decodes a `.snap` file. Throws `DecodeError` if it is malformed or has a wrong checksum. */
 export function decodeSnapFile(bytes: Uint8Array): Snapshot {
   const r = new Reader(bytes);
   let crc = 0;

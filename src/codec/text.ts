@@ -10,7 +10,10 @@ import { enumSchemas, messageSchemas } from './gen/schema.ts';
 import type { FieldSchema } from './schema.ts';
 import { Reader } from './wire.ts';
 
-/** `message` is the full type name. Throws `DecodeError` if `bytes` is malformed. */
+/**
+ * Formats an encoded message in protobuf's text form. `message` is its full type name. Throws
+ * `DecodeError` if `bytes` is malformed.
+ */
 export function textFromWire(message: string, bytes: Uint8Array): string {
   return messageText(message, new Reader(bytes));
 }
@@ -131,7 +134,10 @@ function quoted(bytes: Uint8Array): string {
   return `"${text}"`;
 }
 
-/** Returns the escape for a character, or `null` if it needs none. `length` 0: invalid UTF-8. */
+/**
+ * Returns the escape for the character at `at`, or `null` if it needs none. `length` is the
+ * character's size in bytes, or 0 for invalid UTF-8.
+ */
 function escapeOf(bytes: Uint8Array, at: number, length: number): string | null {
   const first = bytes[at] ?? 0;
   if (length === 0) return HEX[first] ?? '';

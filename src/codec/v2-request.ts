@@ -23,7 +23,7 @@ export interface V2Request {
   readonly prevValue: string;
   readonly prevIndex: bigint;
   readonly prevExist: boolean | null;
-  /** Unix nanoseconds; 0 for no TTL. */
+  /** When the key expires, in Unix nanoseconds, or 0 if it has no TTL. */
   readonly expiration: bigint;
   readonly since: number;
   readonly recursive: boolean;
@@ -67,13 +67,19 @@ const TAG = {
   stream: 0x80,
   refresh: 0x88,
 } as const;
-/** Fields 2 and 2002 of `InternalRaftRequest`. They come first in the entry. */
+/**
+ * The tags of the `InternalRaftRequest` fields that can wrap a v2 request: etcd's field 2, and our
+ * own field 2002. An entry with a wrapped request starts with one of these tags.
+ */
 const FORM_TAG = { nested: 0x12, private: (2002 << 3) | 2 } as const;
 const PRIVATE_BYTES = [(FORM_TAG.private & 0x7f) | 0x80, FORM_TAG.private >> 7] as const;
 const VARINT_BYTES_MAX = 10;
 const METHODS: ReadonlySet<string> = new Set(['PUT', 'POST', 'DELETE', 'QGET', 'GET', 'SYNC']);
 
-/** Detects a v2 entry by its first bytes. A bare request starts with its ID and a method name. */
+/**
+ * Whether a log entry holds a v2 request. Such an entry starts with a `FORM_TAG` if the request is
+ * wrapped, and otherwise with the request's ID and a method name such as PUT.
+ */
 export function isV2Request(data: Uint8Array): boolean {
   if (data[0] === FORM_TAG.nested) return true;
   if (data[0] !== TAG.id) return data[0] === PRIVATE_BYTES[0] && data[1] === PRIVATE_BYTES[1];

@@ -16,7 +16,7 @@ import { contiguous, type Message, Pieces } from '../base/message.ts';
 import { finish, type Steps } from '../base/steps.ts';
 import { EMPTY_BYTES, type Key } from '../base/types.ts';
 
-/** Malformed bytes from outside. The text is protobuf-go's, since gRPC clients see it. */
+/** Thrown for malformed input. The message matches protobuf-go's, since gRPC clients see it. */
 export class DecodeError extends Error {
   override readonly name = 'DecodeError';
 }
@@ -102,7 +102,7 @@ export class Reader {
     return this.#low !== 0 || this.#high !== 0;
   }
 
-  /** int32 and enums: the low 32 bits, signed. */
+  /** Reads an int32 or enum: the low 32 bits of a varint, as a signed number. */
   int32(): number {
     this.#varint();
     return this.#low | 0;
@@ -113,14 +113,14 @@ export class Reader {
     return this.#low;
   }
 
-  /** int64 as a number, saturating. */
+  /** Reads an int64 as a number, clamped to ±(2^53-1). */
   int64(): number {
     this.#varint();
     const value = (this.#high | 0) * TWO_32 + this.#low;
     return Math.max(-MAX, Math.min(MAX, value));
   }
 
-  /** uint64 as a number, saturating. */
+  /** Reads a uint64 as a number, clamped to 2^53-1. */
   uint64(): number {
     this.#varint();
     const value = this.#high * TWO_32 + this.#low;
@@ -151,7 +151,7 @@ export class Reader {
     return largeText(this.#high, this.#low);
   }
 
-  /** Bytes as standard base64. */
+  /** Reads a bytes value, and returns it as standard base64. */
   base64(): string {
     const length = this.#length();
     const start = this.#pos;
@@ -159,7 +159,7 @@ export class Reader {
     return this.#buffer.toString('base64', start, this.#pos);
   }
 
-  /** A view into the received bytes, not a copy. */
+  /** Reads a bytes value. The result shares its memory with the input. */
   bytes(): Uint8Array {
     const length = this.#length();
     if (length === 0) return EMPTY_BYTES;
@@ -297,8 +297,9 @@ export function encode<T>(encoder: (w: Writer, message: T) => void, message: T):
 }
 
 /**
- * Encodes a response, which refers to its long values instead of copying them. They must not change
- * afterwards. For a long list it returns steps, so that the caller can yield.
+ * Encodes a response. The result refers to long values instead of copying them, so those values
+ * must not change afterwards. If the response has a long list, the result is a generator (`Steps`),
+ * so that the caller can yield to the event loop while the list is encoded.
  */
 export function encodeInSteps<T>(
   encoder: (w: Writer, message: T) => void,
@@ -307,7 +308,7 @@ export function encodeInSteps<T>(
   return written(encoder, message, (writer) => writer.finishInSteps(), limits.sharedPieceBytesMin);
 }
 
-/** Like `encodeInSteps`, without yielding. */
+/** Encodes a response synchronously. The result refers to long values instead of copying them. */
 export function encodeInPieces<T>(encoder: (w: Writer, message: T) => void, message: T): Message {
   const encoded = encodeInSteps(encoder, message);
   return 'length' in encoded ? encoded : finish(encoded);
@@ -333,18 +334,23 @@ function written<T, R>(
   return taken;
 }
 
-/** Once a message reaches this size, copying the remaining items of a list is deferred. */
+/**
+ * Once a message reaches this size, the writer stops copying list items into its buffer. It inserts
+ * the remaining items when the message is complete.
+ */
 const WHOLE_BYTES_MAX = 256 * 1024;
 const STEP_BYTES = 256 * 1024;
 
-/** Values of at least this size are deferred, so that they are copied only once. */
+/** Values of at least this size bypass the writer's buffer, so that they are copied only once. */
 const DEFERRED_BYTES_MIN = 64 * 1024;
 
 /** Items of a list, or a long value, that are inserted when the message is complete. */
 interface Deferred {
   /** The offset in the writer's buffer at which the items belong. */
   at: number;
-  /** The tag of each list item. It is null for a single value, whose tag and length are written. */
+  /**
+   * The tag to write before each list item. Null for a single value, whose tag is in the buffer.
+   */
   readonly tag: number | null;
   readonly items: readonly Uint8Array[];
   readonly from: number;
@@ -360,7 +366,9 @@ function varintBytes(value: number): number {
   return bytes;
 }
 
-/** Inserts the deferred items into `written`. */
+/**
+ * Builds the whole message by inserting each deferred value or list into `written` at its offset.
+ */
 function* assembled(written: Uint8Array, deferred: readonly Deferred[]): Steps<Pieces> {
   const parts: Uint8Array[] = [];
   let from = 0;
@@ -374,7 +382,7 @@ function* assembled(written: Uint8Array, deferred: readonly Deferred[]): Steps<P
   return new Pieces(parts);
 }
 
-/** Adds the items of a list to `parts`. A long one is a part of its own, and the rest are packed. */
+/** Encodes list items into `parts`. A long item gets its own part, and short items share parts. */
 function* listed(parts: Uint8Array[], tag: number, items: readonly Uint8Array[]): Steps<void> {
   const packed = new Writer();
   let stepBytes = 0;
@@ -407,7 +415,7 @@ function joined(low: number, high: number): DataView {
 export class Writer {
   #buffer: Buffer;
   #pos = 0;
-  /** Sorted by offset. */
+  /** The long values and list items to insert when the message is complete, sorted by offset. */
   #deferred: Deferred[] = NONE_DEFERRED;
   #deferredBytes = 0;
   #deferredBytesMin = DEFERRED_BYTES_MIN;
@@ -452,7 +460,10 @@ export class Writer {
     return contiguous(steps instanceof Pieces ? steps : finish(steps));
   }
 
-  /** Returns the message: as `Pieces` if values were deferred, or as `Steps` if list items were. */
+  /**
+   * Returns the encoded message, which is in `Pieces` if long values bypassed the buffer. If list
+   * items remain to be encoded, it returns a generator (`Steps`) that completes the message.
+   */
   finishInSteps(): Message | Steps<Message> {
     const bytes = allocate(this.#pos);
     copyBytes(bytes, 0, this.#buffer, 0, this.#pos);
@@ -461,7 +472,7 @@ export class Writer {
     return this.#deferred.every(({ tag }) => tag === null) ? finish(steps) : steps;
   }
 
-  /** A field tag, or any varint below 2^32. */
+  /** Writes a varint below 2^32, such as a field tag. */
   uint32(value: number): void {
     if (this.#pos + 5 > this.#buffer.length) this.#grow(5);
     let rest = value >>> 0;
@@ -476,13 +487,13 @@ export class Writer {
     this.uint32(value ? 1 : 0);
   }
 
-  /** int32, int64 and uint64 held as numbers; negative ones take ten bytes. */
+  /** Writes a number as an int32, int64 or uint64 varint. A negative value takes ten bytes. */
   int64(value: number): void {
     if (value >= 0 && value < TWO_32) {
       this.uint32(value);
       return;
     }
-    // Readers saturate, so an unsafe integer cannot come from input and must be a bug.
+    // Decoding clamps numbers to safe integers, so an unsafe one is a bug rather than bad input.
     assert(Number.isSafeInteger(value), 'a counted quantity is a safe integer');
     if (value < 0) {
       this.int64Exact(BigInt(value));
@@ -497,7 +508,7 @@ export class Writer {
     this.#buffer[this.#pos++] = rest;
   }
 
-  /** int64 and uint64 ids; negative ones in two's complement. */
+  /** Writes a bigint, such as an ID, as a 64-bit varint. Negative values use two's complement. */
   int64Exact(value: bigint): void {
     if (this.#pos + 10 > this.#buffer.length) this.#grow(10);
     bits.setBigUint64(0, value);

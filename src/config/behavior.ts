@@ -6,36 +6,43 @@
  * this server does, and `3.7` turns all of them off. The IDs are those of `docs/compat.md`.
  */
 
-/** The values of the setting. */
+/** The values that `--ext-behave-as` and `behaveAs` accept. */
 export const BEHAVIORS = ['etcd-node', '3.7'] as const;
 
 export type BehaviorName = (typeof BEHAVIORS)[number];
 
 export interface Behavior {
-  /** A41: reads move to a new leader, and so do lease calls that wait for the former one. */
+  /** Whether pending reads and lease calls move to a new leader at once (compat.md, A41). */
   readonly followsNewLeader: boolean;
-  /** A42: a write lost in a leader change is retried; one with an unknown outcome fails early. */
+  /**
+   * Whether a write lost in a leader change is retried, and a write with an unknown outcome fails
+   * without waiting for the request timeout (compat.md, A42).
+   */
   readonly rescuesWrites: boolean;
-  /** A44: a stall of the process does not count against leases. */
+  /** Whether lease TTLs stop running while the leader's process stalls (compat.md, A44). */
   readonly toleratesStalls: boolean;
-  /** A45: Raft keeps running while the WAL syncs. */
+  /** Whether Raft keeps running while the WAL syncs (compat.md, A45). */
   readonly runsDuringSync: boolean;
-  /** A51: a leader that refuses connections is replaced before the election timeout. */
+  /**
+   * Whether a leader that refuses connections is replaced before the election timeout (compat.md,
+   * A51).
+   */
   readonly failsOverFast: boolean;
-  /** A3: a defragmentation waits for compactions, and blocks no call. */
+  /** Whether a defragmentation waits for compactions, and blocks no call (compat.md, A3). */
   readonly defragmentsOnline: boolean;
-  /** A18: a failed `Lock` or `Campaign` always removes its key. */
+  /** Whether a failed `Lock` or `Campaign` always removes its key (compat.md, A18). */
   readonly leavesLockQueue: boolean;
-  /** A31: a watch is cancelled when its user loses read access. */
+  /** Whether a watch is cancelled when its user loses read access (compat.md, A31). */
   readonly rechecksWatches: boolean;
   /**
-   * A37, A46, A47, A52: calls, events, expiries and lists keep the fixed order that a single thread
-   * gives them. If this is off, `base/order-policy.ts` varies the order by `--ext-order-seed`.
+   * Whether calls, events, lease expiries and lists have a fixed order where etcd guarantees none
+   * (compat.md, A37, A46, A47, A52). If not, `base/order-policy.ts` varies the order, seeded by
+   * `--ext-order-seed`.
    */
   readonly keepsOrder: boolean;
   /**
-   * A1, A43, A55: the gateway has the error fields and the `/v3alpha` prefix of older releases, and
-   * allows more WebSockets.
+   * Whether the JSON gateway has the `error` field and `/v3alpha` prefix of older etcd releases,
+   * and accepts WebSocket clients whose certificate has a common name (compat.md, A1, A43, A55).
    */
   readonly hasLenientGateway: boolean;
 }

@@ -68,7 +68,10 @@ export type CommandLine =
       readonly stderr: string;
       readonly exitCode: number;
     }
-  /** Write the notes and `stderr`, then exit. `log` is null while only the default log exists. */
+  /**
+   * The settings are invalid. The caller logs `notes`, prints `stderr` and exits. If `log` is null,
+   * the notes go to the default log.
+   */
   | {
       readonly kind: 'fail';
       readonly stderr: string;
@@ -114,7 +117,10 @@ const deprecated: readonly (readonly [FlagName, string])[] = [
 const RAFT_TIMEOUT_MS_MIN = 5000;
 const WARNING_UNARY_MS = 300;
 
-/** `argv` excludes the program name. `readFile` must throw errors like those of node:fs. */
+/**
+ * Parses flags, variables and the configuration file into settings, or into output and an exit
+ * code. `argv` starts after the program name. `readFile` must throw errors like those of node:fs.
+ */
 export function parseCommandLine(
   argv: readonly string[],
   env: Environment,
@@ -217,7 +223,7 @@ interface FlagTarget {
   readonly set: (value: string) => void;
 }
 
-/** Go's flag.FlagSet.Parse. */
+/** Parses the flags in `argv` into `state`, by the rules of Go's flag.FlagSet.Parse. */
 function parseFlags(state: ParseState, argv: readonly string[]): FlagsOutcome {
   let at = 0;
   for (; at < argv.length; at++) {

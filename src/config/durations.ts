@@ -3,7 +3,7 @@
 import { parseDuration } from '../go-forms/duration.ts';
 import { ValueError } from './go-text.ts';
 
-/** `what` names the argument in the error. */
+/** Converts a duration to milliseconds. If it is invalid, the `ValueError` calls it `what`. */
 export function millisecondsOf(duration: string | number, what: string): number {
   const ms = typeof duration === 'string' ? parseDuration(duration) : duration;
   if (typeof ms === 'number' && ms >= 0 && ms < Number.POSITIVE_INFINITY) return ms;
@@ -11,7 +11,10 @@ export function millisecondsOf(duration: string | number, what: string): number 
   throw new ValueError(`${what} needs a duration such as '30s' or milliseconds, not ${given}`);
 }
 
-/** Limit: 24 days. Node fires a much longer timer at once, which would inject no delay at all. */
+/**
+ * Limit: a fault may delay by at most 24 days. Node's timers overflow at 2^31 ms (24.8 days) and
+ * then fire at once.
+ */
 const DELAY_MS_MAX = 24 * 24 * 3_600_000;
 
 export function delayOf(duration: string | number): number {

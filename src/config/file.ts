@@ -20,7 +20,7 @@ import { errorAt, lineAt, MIB, readTextFile, type TextFile } from './text-file.t
 import { parseYaml, type YamlEntry, YamlMapping, YamlNumber } from './yaml.ts';
 
 const CONFIG_BYTES_MAX = MIB;
-/** Limit: a file that is not a configuration must not flood the log. */
+/** Limit: the most warnings about one file, so that passing a wrong file cannot flood the log. */
 const WARNINGS_MAX = 100;
 
 type FileFailure =
@@ -51,7 +51,7 @@ const blocks: ReadonlyMap<string, { readonly goType: string; readonly owner: str
   ['discovery-config.client.auth', { goType: 'clientv3.AuthConfig', owner: 'AuthConfig' }],
 ]);
 
-/** etcd: decodes these keys into a second Go struct, which changes their error messages. */
+/** etcd: type errors for these keys name the Go struct `configJSON` instead of `Config`. */
 const secondStruct: ReadonlySet<string> = new Set([
   'listen-peer-urls',
   'listen-client-urls',
@@ -93,7 +93,10 @@ interface Walk {
   typeError: string | null;
 }
 
-/** Throws a `ValueError` for a file that is too large or not text, and node:fs errors as is. */
+/**
+ * Reads a configuration file. Throws a `ValueError` if it is too large or not text. Errors of
+ * node:fs pass through.
+ */
 export function loadConfigText(path: string): string {
   return readTextFile(path, CONFIG_BYTES_MAX).text;
 }
@@ -273,7 +276,7 @@ function typeText(
   return `${what} struct field ${owner}.${struct}.${path} of type ${found.goType}`;
 }
 
-/** In a list the offending item is reported, not the list. */
+/** Returns the value and Go type that a type error names: for a list, those of its bad item. */
 function wrongItem(value: unknown, goType: string): { value: unknown; goType: string } {
   if (goType !== '[]string' || !Array.isArray(value)) return { value, goType };
   const item: unknown = value.find(

@@ -188,7 +188,7 @@ const unsafeFlags = {
   'unsafe-no-fsync': bool(false, 'Disable fsync. Acknowledged writes can be lost.'),
 };
 
-/** Accepted by the parser, but not listed by --help. */
+/** These flags are parsed like settings, but belong to no section of --help. */
 const commandFlags = {
   'config-file': text('', 'Path to a YAML or JSON configuration file.', { yaml: null }),
   version: bool(false, 'Print the version and exit.', { yaml: null }),
@@ -558,7 +558,10 @@ export const extensionFlags = {
   ),
 };
 
-/** Leaves headroom below the quota, so that the next writes do not raise the alarm again. */
+/**
+ * The upper bound of `--ext-space-alarm-clear-percent`. If the NOSPACE alarm were cleared closer to
+ * the quota, the next writes would raise it again.
+ */
 const CLEAR_PERCENT_MAX = 95;
 
 interface JoinSettings {
@@ -740,7 +743,7 @@ export const inertFlags: ReadonlySet<FlagName> = new Set<FlagName>([
   'socket-reuse-port',
 ]);
 
-/** Returns the inert flags that are set to a non-default value. */
+/** Returns the flags that this server ignores, but that are set to a non-default value. */
 export function inertSettings(config: Settings): readonly FlagName[] {
   return flagNames.filter(
     (name) => inertFlags.has(name) && config[settingName(name)] !== specOf(name).default,

@@ -18,8 +18,8 @@ const YAML_NEXT = /[\r\n]+|$/y;
 const DEPTH_MAX = 3;
 
 /**
- * Returns the mapping, or the offset at which the text stops being a JSON object or one entry per
- * line. Scanning stops after `entriesMax + 1` entries.
+ * Parses `text` as a JSON object, or as one `"key": value` entry per line. Returns the mapping, or
+ * the offset of the first unexpected text. Scanning stops after `entriesMax + 1` entries.
  */
 export function scanJsonEntries(text: string, entriesMax: number): YamlMapping | number {
   let at = 0;

@@ -14,21 +14,24 @@ import { parseYaml, YamlMapping, YamlNumber, type YamlValue } from './yaml.ts';
 /** Limit: the file is read into one string, and V8 allows just under 512 Mi characters. */
 export const KEY_FILE_BYTES_MAX = 500 * MIB;
 export const KEY_FILE_KEYS_MAX = 4_000_000;
-/** Limit: the YAML parser keeps a syntax tree of over a kilobyte for each entry. */
+/** Limit: larger files are not passed to the YAML parser, which needs over 1 kB per entry. */
 const YAML_LENGTH_MAX = 16 * MIB;
 const YAML_LINES_MAX = 500_000;
 /**
- * Limit: longer JSON that the scanner refuses is not passed to the YAML parser. It is an invalid
- * key file anyway, and the parser would only improve the error message.
+ * Limit: JSON that `scanJsonEntries` refuses is an invalid key file. Up to this length it is parsed
+ * again as YAML, only to get a better error message.
  */
 const DIAGNOSED_JSON_LENGTH_MAX = 64 * 1024;
-/** YAML requires the `? key` form for longer keys. */
+/** A key longer than this is written in YAML's `? key` form, since `key:` has a length limit. */
 const YAML_IMPLICIT_KEY_MAX = 1000;
 
 type Data = string | Uint8Array;
 export type Pair = readonly [key: Data, value: Data];
 
-/** Throws a `ValueError` that names the file, line and cause, and node:fs errors as is. */
+/**
+ * Reads the key-value pairs of a file. Invalid content throws a `ValueError` that names the file,
+ * line and cause. Errors of node:fs pass through.
+ */
 export function readKeyFile(path: string | typeof STDIN): Pair[] {
   return parseKeyFile(readTextFile(path, KEY_FILE_BYTES_MAX));
 }
@@ -110,7 +113,8 @@ function dataOf(given: unknown, refuse: (problem: string) => never): Data {
   if (typeof base64 === 'string') return decodeBase64(base64) ?? refuse('is not valid base64');
   const binary = 'write binary data as {"base64": "..."}';
   const isNested = typeof given === 'object' && given !== null && !(given instanceof YamlNumber);
-  // `base64: 1234` is not reported as nesting: YAML reads it as a number, so it only needs quotes.
+  // YAML reads the value in `base64: 1234` as a number. That mapping only lacks quotes, so it gets
+  // the second error below.
   if (isNested && base64 === undefined) {
     return refuse(`must be text, not a mapping or list: use flat keys such as a/b, and ${binary}`);
   }

@@ -83,7 +83,7 @@ export const int64Kind = integerKind('int64', -INT64_MAX - 1n, INT64_MAX);
 export const uintKind = integerKind('uint', 0n, UINT64_MAX);
 export const uint64Kind = integerKind('uint64', 0n, UINT64_MAX);
 
-/** etcd: this one flag kind reports the errors of strconv instead of those of the flag package. */
+/** A uint32 setting. etcd: unlike other integer flags, it fails with Go's strconv error texts. */
 export const uint32Kind: ValueKind<number> = {
   ...integerKind('uint32', 0n, UINT32_MAX),
   parse: (text) => {
@@ -94,7 +94,7 @@ export const uint32Kind: ValueKind<number> = {
   },
 };
 
-/** Milliseconds in memory; Go's duration text on the command line. */
+/** A duration setting. A flag gives text such as `5s`, which is stored as milliseconds. */
 export const durationKind: ValueKind<number> = {
   goType: 'time.Duration',
   isBool: false,
@@ -132,7 +132,10 @@ export const urlsKind: ValueKind<readonly string[]> = {
   show: listText,
 };
 
-/** etcd: `*` is added to the previous origins, whereas a list of URLs replaces them. */
+/**
+ * A list of CORS origins. etcd: in a flag, `*` is added to the previous origins, whereas a list of
+ * URLs replaces them.
+ */
 export const originsKind: ValueKind<readonly string[]> = {
   goType: 'string',
   isBool: false,
@@ -184,7 +187,7 @@ export const textListSetKind: ValueKind<readonly string[]> = {
   show: listText,
 };
 
-/** Comma-separated in the given order on the command line, a YAML list in a file. */
+/** An ordered list of strings: comma-separated in a flag, or a YAML list in a file. */
 export const textListKind: ValueKind<readonly string[]> = {
   goType: '[]string',
   isBool: false,
@@ -199,7 +202,10 @@ export const textListOrOneKind: ValueKind<readonly string[]> = {
   fromYaml: (value) => (typeof value === 'string' ? value.split(',') : yamlList(value)),
 };
 
-/** Comma-separated, or a YAML list in a file. An empty text is one invalid endpoint, not none. */
+/**
+ * A list of endpoints: comma-separated text, or a YAML list in a file. An empty string yields
+ * `['']`, which is an invalid endpoint, rather than an empty list.
+ */
 export const endpointsKind: ValueKind<readonly string[]> = {
   ...textListKind,
   parse: endpointsIn,
@@ -210,7 +216,10 @@ function endpointsIn(text: string): readonly string[] {
   return text.split(',').map((url) => url.trim());
 }
 
-/** One of a fixed set of words. As in etcd, a value from a file is not checked at this stage. */
+/**
+ * A setting whose value is one of `words`. As in etcd, parsing checks this for a flag or variable,
+ * but not for a value from a configuration file.
+ */
 export function choiceKind(words: readonly string[]): ValueKind<string> {
   return {
     ...textKind,

@@ -32,7 +32,10 @@ const urlSettings = [
   'advertiseClientUrls',
 ] as const;
 
-/** Throws `ValueError` for invalid options, with etcd's message where etcd has the same check. */
+/**
+ * Builds validated settings from an embedded server's options. Throws `ValueError` for invalid
+ * options, with etcd's message where etcd has the same check.
+ */
 export function configFromOptions(options: Options): {
   readonly config: Settings;
   readonly notes: readonly LogNote[];

@@ -22,7 +22,7 @@ function parseSeed(source: string, text: string): number {
   throw new ValueError(`${source} must be a whole number from 0 to ${ORDER_SEED_MAX}, not ${text}`);
 }
 
-/** Returns the line that tells how to replay a failed test's order, or '' if there is no seed. */
+/** Returns a hint on rerunning a test with the same order of calls, or '' without a seed. */
 export function orderSeedLine(seed: number | null): string {
   if (seed === null) return '';
   return `etcd varied the order of calls and events. To repeat its choices, set ${VARIABLE}=${seed}\n`;

@@ -17,7 +17,7 @@ export interface PemBlock {
 
 export interface Pem {
   readonly blocks: readonly PemBlock[];
-  /** The labels of BEGIN markers that yield no block, except in lines that start with `#`. */
+  /** The labels of the malformed blocks. A block commented out with `#` is not listed. */
   readonly damaged: readonly string[];
 }
 
@@ -39,7 +39,8 @@ export function readPem(input: Buffer | string): Pem {
   let isAbandoned = false;
   for (const line of linesOf(input)) {
     if (open !== null && line.startsWith(END)) {
-      // Go ignores the rest of the file once it has mistaken an END line for a header.
+      // If an END line has a colon and only headers precede it in the block, Go takes it for
+      // another header and then ignores the rest of the file. This reader does the same.
       isAbandoned ||= isHeader(line) && open.lines.every(isHeader);
       const isComplete = !isAbandoned && line === END + open.label + DASHES;
       const block = isComplete ? blockOf(open.label, open.lines) : null;
@@ -71,7 +72,10 @@ function linesOf(input: Buffer | string): readonly string[] {
     .flatMap((line) => line.replace(FOLDED, '$1\n$2\n$3\n').split('\n'));
 }
 
-/** `String.trim` would also remove characters that disable a block in Go, such as a form feed. */
+/**
+ * Trims only spaces and tabs. `String.trim` would also remove a form feed, for example, and so
+ * accept a block that Go ignores.
+ */
 function trimmed(line: string): string {
   const start = line.search(/[^ \t]/);
   if (start < 0) return '';
@@ -95,7 +99,7 @@ function blockOf(label: string, lines: readonly string[]): PemBlock | null {
   const start = lines.findIndex((line) => !isHeader(line));
   if (start < 0) return lines.length === 0 ? { label, bytes: Buffer.alloc(0) } : null;
   const body = lines.slice(start).join('').replace(/[ \t]/g, '');
-  // Node's decoder would skip other characters, such as the `#` of a comment.
+  // Validate first: `Buffer.from` silently skips non-base64 characters, such as a comment's `#`.
   if (body.length % 4 !== 0 || !BASE64.test(body)) return null;
   const bytes = Buffer.from(body, 'base64');
   return start === 0 ? { label, bytes } : { label, headers: lines.slice(0, start), bytes };

@@ -12,14 +12,14 @@ export type RemovedFlag =
   | { readonly kind: 'alias'; readonly to: FlagName; readonly isBool: boolean }
   /** A boolean that became a feature gate. */
   | { readonly kind: 'gate'; readonly gate: FeatureGate; readonly isBool: true }
-  /** A boolean that stands for one value of another setting. */
+  /** A boolean flag that was replaced by giving the flag `to` the value `value`. */
   | {
       readonly kind: 'switch';
       readonly to: FlagName;
       readonly value: string;
       readonly isBool: true;
     }
-  /** A removed feature. Only `harmless` values are accepted, or any value if that is null. */
+  /** A flag of a removed feature. `harmless` lists the values still accepted; null means all. */
   | {
       readonly kind: 'gone';
       readonly harmless: readonly string[] | null;

@@ -61,7 +61,7 @@ export function effective(config: Settings): Effective {
   };
 }
 
-/** Throws `ValueError` with etcd's text when the retention cannot be read. */
+/** Parses the auto-compaction settings. A bad retention throws `ValueError` with etcd's text. */
 export function compactionOf(config: Settings): Compaction {
   const nanoseconds = retentionNanoseconds(config);
   if (nanoseconds <= 0) return { mode: 'off' };
@@ -116,8 +116,9 @@ function clusterText(members: ReadonlyMap<string, readonly string[]>): string {
 type BootstrapSettings = Pick<Settings, 'name' | 'initialCluster' | 'initialAdvertisePeerUrls'>;
 
 /**
- * Validates a first start with cluster state `new`. URLs are compared as text, so if they differ
- * only in the host, the caller resolves both sides and retries.
+ * Validates a first start with cluster state `new`, and returns an error message or `null`. The
+ * advertised peer URLs must match those in --initial-cluster as text. Accepting different host
+ * names that resolve to the same address is left to the caller.
  */
 export function bootstrapProblem(config: BootstrapSettings): string | null {
   const members = initialClusterUrls(config.initialCluster);

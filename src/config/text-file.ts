@@ -14,12 +14,15 @@ export interface TextFile {
   readonly text: string;
 }
 
-/** Throws a `ValueError` for a file that is too large or not text, and node:fs errors as is. */
+/**
+ * Reads a file or stdin as text. Throws a `ValueError` if it exceeds `bytesMax` or is not text.
+ * Errors of node:fs pass through.
+ */
 export function readTextFile(path: string | typeof STDIN, bytesMax: number): TextFile {
   const name = path === STDIN ? 'standard input' : path;
   const fd = path === STDIN ? path : openSync(path, 'r');
   try {
-    // Pipes report no size, so the bytes are counted as well.
+    // `fstat` reports no size for a pipe, so `readToEnd` enforces the limit while it reads.
     const bytes = fstatSync(fd).size > bytesMax ? null : readToEnd(fd, bytesMax);
     if (bytes !== null) return { name, text: decodeText(bytes, name) };
     throw new ValueError(`${name}: the file is larger than the limit of ${bytesMax / MIB} MiB`);

@@ -96,12 +96,12 @@ export function hostError(urls: readonly string[]): string | null {
   return null;
 }
 
-/** Go's net.JoinHostPort. */
+/** Formats `host:port` with an IPv6 host in brackets, like Go's net.JoinHostPort. */
 export function joinHostPort(host: string, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Go's net.SplitHostPort; null when it would fail. */
+/** Splits `host:port` like Go's net.SplitHostPort. Returns null if the address is malformed. */
 function splitHostPort(address: string): { host: string; port: string } | null {
   const bracketed = /^\[([^[\]]*)\]:([^:[\]]*)$/.exec(address);
   const match = bracketed ?? /^([^:[\]]*):([^:[\]]*)$/.exec(address);

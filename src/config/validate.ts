@@ -14,7 +14,7 @@ import { bindError, hostError, splitUrl } from './url.ts';
 
 interface ValidationResult {
   readonly error: string | null;
-  /** Whether the log settings are valid, so that later notes can go to the configured log. */
+  /** Whether the log settings are valid, so that later messages can go to the configured log. */
   readonly logReady: boolean;
   /** etcd: panics on some settings, with exit code 2. This is the panic's message, or null. */
   readonly panic: string | null;
@@ -88,7 +88,10 @@ function defaultName(config: Settings, notes: LogNote[]): null {
   return null;
 }
 
-/** etcd validates the level after the outputs and rotation, but before the format. */
+/**
+ * Returns the first error in the log settings, or null. As in etcd, the level is checked after the
+ * outputs and rotation, but before the format.
+ */
 function loggingError(config: Settings, levelIsBad: boolean): string | null {
   // capnslog was the default in older etcd releases. It is accepted and treated as zap.
   if (config.logger !== 'zap' && config.logger !== 'capnslog') {
@@ -253,7 +256,7 @@ const FIELDS = {
   compress: 'bool',
 } as const;
 
-/** Throws a `ValueError` with etcd's text. */
+/** Parses --log-rotation-config-json. Invalid input throws a `ValueError` with etcd's text. */
 export function parseRotation(json: string): LogRotation {
   const value = decode(json);
   if (typeof value !== 'object' || Array.isArray(value)) {
@@ -303,7 +306,7 @@ function typeMismatch(value: unknown, target: string): ValueError {
   );
 }
 
-// The final step: fills in defaults that depend on other settings or on the machine.
+// The code below fills in the defaults that depend on other settings or on the machine.
 
 const defaults = defaultDraft();
 
@@ -317,14 +320,15 @@ export type DefaultHost =
   | { readonly host: string; readonly problem: null }
   | { readonly host: null; readonly problem: string };
 
-/** `name=url` for each peer URL of this member. */
+/** Builds the default --initial-cluster: `name=url` for each peer URL of this member. */
 export function initialClusterFromName(name: string, peerUrls: readonly string[]): string {
   return peerUrls.map((url) => `${name === '' ? 'default' : name}=${url}`).join(',');
 }
 
 /**
- * etcd's UpdateDefaultClusterFromName. A member that listens on 0.0.0.0 with default advertise URLs
- * advertises the address of its default route. `found` is `null` if that was not looked up.
+ * Fills in the default advertise URLs, initial cluster and data directory. As in etcd's
+ * UpdateDefaultClusterFromName, a member that listens on 0.0.0.0 advertises the address of its
+ * default route. `found` is the result of looking up that address, or `null` without a lookup.
  */
 export function resolveDefaults(settings: Settings, found: DefaultHost | null): Resolved {
   const config = { ...settings };

@@ -42,7 +42,10 @@ export class YamlMapping {
 
 export type YamlValue = null | string | boolean | YamlNumber | YamlMapping | readonly YamlValue[];
 
-/** In YAML 1.1, which etcd reads, `yes` and `on` are booleans. Throws a `ValueError`. */
+/**
+ * Parses a YAML file, or throws a `ValueError`. With `version` 1.1, which etcd uses, `yes` and `on`
+ * are booleans.
+ */
 export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
   const control = file.text.search(/[^\t\n\r -\uffff]/);
   if (control >= 0) {
@@ -57,7 +60,7 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
     // The parser's check for duplicate keys takes quadratic time.
     uniqueKeys: false,
     prettyErrors: false,
-    // etcd has no base-60 numbers, and dates stay text.
+    // Turn off YAML 1.1's base-60 numbers (`1:30`) and dates, which stay text as in etcd.
     customTags: (tags) =>
       tags.filter(
         (tag) => typeof tag === 'string' || (tag.format !== 'TIME' && !/:timestamp$/.test(tag.tag)),
@@ -76,7 +79,10 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
   return result;
 }
 
-/** The parser needs up to 1 KiB per token, so the size is first checked with the lexer alone. */
+/**
+ * Limit: the most keys in a YAML file. Parsing needs up to 1 KiB per token, so `checkSize` first
+ * counts keys and tokens with the lexer alone.
+ */
 const KEYS_MAX = 1_000_000;
 /**
  * Limit: a file may have this many tokens, plus `TOKENS_PER_KEY` for each key. The latter is enough
@@ -150,7 +156,7 @@ function scalarOf(file: TextFile, { value, source, type, range }: Yaml.Scalar.Pa
     if (cause !== null) throw errorAt(file, range[0], cause);
   }
   if (value === null || typeof value === 'boolean') return value;
-  // The parser's YAML 1.1 schema reads `e1` and `.` as NaN.
+  // The parser's YAML 1.1 schema reads strings such as `e1` and `.` as NaN, so NaN is kept as text.
   const isNumber = typeof value === 'bigint' || (typeof value === 'number' && !Number.isNaN(value));
   return isNumber ? new YamlNumber(source, value) : source;
 }

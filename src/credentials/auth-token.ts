@@ -27,7 +27,10 @@ const JWT_OPTIONS: readonly string[] = ['sign-method', 'pub-key', 'priv-key', 't
 const DEFAULT_TTL_MS = 300_000;
 const INVALID_OPTIONS = 'auth: invalid auth options';
 
-/** For invalid options, logs what etcd logs and throws `ValueError` with etcd's message. */
+/**
+ * Creates the provider that `--auth-token` selects. For invalid options, it logs etcd's warnings
+ * and throws `ValueError` with etcd's message.
+ */
 export function openTokenProvider(options: AuthTokenOptions): TokenProvider {
   try {
     return open(options);

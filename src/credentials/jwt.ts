@@ -224,7 +224,10 @@ type Verify = (text: string, signature: Uint8Array) => string | null;
 export interface SigningKey {
   /** RFC 7518's name of the method, as in a token's header. */
   readonly method: string;
-  /** `null` without a private key. Throws `SigningKeyError` if the key does not suit the method. */
+  /**
+   * Signs `text`, or throws `SigningKeyError` if the key does not suit the method. This field is
+   * `null` without a private key.
+   */
   readonly sign: ((text: string) => Uint8Array) | null;
   readonly verify: Verify;
 }
@@ -234,7 +237,7 @@ type Family = 'HMAC' | 'RSA' | 'RSA-PSS' | 'ECDSA' | 'Ed25519';
 interface Method {
   readonly family: Family;
   readonly hash: string | null;
-  /** For ECDSA: the size of each of r and s, and Node's name for the required curve. */
+  /** For ECDSA: the size of each half (r, s) of a signature, and Node's name for the curve. */
   readonly halfBytes: number;
   readonly curve: string;
 }
@@ -259,7 +262,10 @@ const METHODS: ReadonlyMap<string, Method> = new Map([
   ['EdDSA', method('Ed25519', null)],
 ]);
 
-/** Go's JWT library recognizes "none", so etcd rejects it later and with a different error. */
+/**
+ * The method of unsigned tokens. As in etcd, it passes as a known method name, and is rejected only
+ * when the keys are loaded.
+ */
 const UNSIGNED = 'none';
 
 export function isSigningMethod(name: string): boolean {

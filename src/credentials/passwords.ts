@@ -24,7 +24,10 @@ const COST_DEFAULT = 10;
 const PASSWORD_BYTES_MAX = 72;
 /** Captures the cost, salt and digest of a hash. The last two are in bcrypt's base64. */
 const HASH = /^\$2[^$]?\$(\d\d)\$([./A-Za-z0-9]{22})([./A-Za-z0-9]{31})/;
-/** A dummy hash that matches no password. It makes a missing hash take as long as a real one. */
+/**
+ * The salt and digest of a dummy hash that matches no password. Without a stored hash, a password
+ * is checked against this one, so that the check takes as long as a real one.
+ */
 const NO_SALT = '.'.repeat(22);
 const NO_DIGEST = '.'.repeat(31);
 
@@ -84,7 +87,7 @@ export class BcryptPasswords implements Passwords {
     const [, digits = String(this.#cost), salt = NO_SALT, digest = NO_DIGEST] = parts ?? [];
     const cost = Number(digits);
     if (cost < COST_MIN || cost > COST_MAX) return false;
-    // Truncate as Go does. This library would wrap a long password's length at 256.
+    // Truncate to 72 bytes, as Go does. The bcrypt package would take the length modulo 256.
     const bytes = Buffer.from(password).subarray(0, PASSWORD_BYTES_MAX);
     const made = await this.#withSlot(caller, () => bcrypt().hash(bytes, saltText(cost, salt)));
     return timingSafeEqual(Buffer.from(made.slice(-NO_DIGEST.length)), Buffer.from(digest));

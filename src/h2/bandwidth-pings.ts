@@ -10,8 +10,9 @@ import type { Output } from './output.ts';
 
 const PAYLOAD = Buffer.from([2, 4, 16, 16, 9, 14, 7, 7]);
 /**
- * The delay ends once this much has been sent since the previous probe was acknowledged. The client
- * first enlarges its 64 KiB windows when 2/3 of that size arrives during one probe.
+ * A delayed PING acknowledgement is sent once this many bytes have followed the previous one. That
+ * is early enough: grpc-go enlarges its 64 KiB windows only if 2/3 of that size arrives between a
+ * PING and its acknowledgement.
  */
 const HELD_BYTES_MAX = 16 * 1024;
 

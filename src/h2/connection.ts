@@ -62,11 +62,14 @@ const DRAIN_PING = Buffer.from('drained?', 'latin1');
 const ALIVE_PING = Buffer.from('alive???', 'latin1');
 /** The most frames parsed in one `fairQueue` time slice. One socket chunk may hold 2 000 calls. */
 const FRAMES_PER_TURN = 1000;
-/** Replaces `FRAMES_PER_TURN` while other connections are waiting for a time slice. */
+/** The most frames parsed in one time slice while other connections wait to parse their input. */
 const FRAMES_WHEN_CONTENDED = 64;
 /** A time slice ends after decompressing this much, since gzip can expand 1 KiB to 1 MiB. */
 const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
-/** Number of reset stream IDs remembered. DATA on a forgotten one gets another RST_STREAM. */
+/**
+ * How many reset streams are remembered, so that their late DATA frames can be ignored. DATA on an
+ * older reset stream gets another RST_STREAM.
+ */
 const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
@@ -100,9 +103,15 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #resetLimit: TokenBucket;
   readonly #streamsMax: number;
   readonly #streams = new Map<number, Stream>();
-  /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
+  /**
+   * Streams that wait for the connection's flow-control window, for room in its send buffer, or for
+   * the next event loop iteration, oldest first.
+   */
   readonly #connectionBlocked = new Set<Stream>();
-  /** Blocked streams with little to send. They go first, so large reads delay no lease renewal. */
+  /**
+   * Blocked streams with little to send. They are served before `#connectionBlocked`, so that a
+   * large range response does not delay a lease renewal.
+   */
   readonly #short = new Set<Stream>();
   /**
    * Streams that have run out of their own window. A WINDOW_UPDATE does not remove a stream from
@@ -120,10 +129,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #deadlines = 0;
   /** 'draining' follows the first GOAWAY and 'refusing' the final one. 'closing' only flushes. */
   #phase: 'open' | 'draining' | 'refusing' | 'closing' | 'closed' = 'open';
-  /** When 'draining' or 'closing' times out. In 'open', the deadline for the first SETTINGS. */
+  /** The deadline of the 'draining' or 'closing' phase, or in 'open' that of the first SETTINGS. */
   #phaseEndsMs: number;
   #readingPaused = false;
-  /** True while received data waits for a time slice. */
+  /** True while received data waits in `fairQueue` to be parsed. */
   #hasQueuedInput = false;
   #awaitsTurn = false;
 
@@ -728,7 +737,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 }
 
-/** Whether the ID is even or above the client's latest. A client's IDs are odd and ascending. */
+/** Whether the client has not opened this stream ID. A client's IDs are odd and ascending. */
 function isIdle(streamId: number, lastStreamId: number): boolean {
   return streamId === 0 || streamId % 2 === 0 || streamId > lastStreamId;
 }

@@ -14,7 +14,7 @@ export interface FrameSink {
   readonly closed: boolean;
   /** True once this read has used up its work budget. `read` then returns the unparsed rest. */
   readonly mustYield: boolean;
-  /** The payload is `chunk` from `start` to `end`. */
+  /** Called with each complete frame, whose payload is `chunk` from `start` to `end`. */
   onFrame(
     type: number,
     flags: number,

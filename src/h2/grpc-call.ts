@@ -26,13 +26,16 @@ export interface GrpcCall {
   readonly peer: string;
   /** The common name of the client's certificate, or '' if it is absent or not used for auth. */
   readonly commonName: string;
-  /** From `grpc-timeout`. The transport cancels the call when the timeout expires. */
+  /** The `grpc-timeout` header's value, if any. The transport cancels the call when it expires. */
   readonly timeoutMs: number | null;
   readonly cancelled: boolean;
   readonly account: CallAccount;
   /** Response bytes queued on this call and not yet written to the connection. */
   readonly bufferedBytes: number;
-  /** The status of a truncated request. As in etcd it is Internal; unary handlers set Unknown. */
+  /**
+   * The status with which the call fails if the request ends in the middle of a message. The
+   * default is Internal, and unary handlers change it to Unknown, both as in etcd.
+   */
   truncatedCode: Code;
   /** Called with each complete, decompressed request message. */
   onMessage: (message: Uint8Array) => void;

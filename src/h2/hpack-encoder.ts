@@ -34,19 +34,26 @@ const INDEXING_SUCCESS = Buffer.concat([
 
 export class ResponseEncoder {
   #inserted = 0;
-  // These last as long as the connection, so they must not be slices of Node's Buffer pool.
+  // The next encoded blocks for response headers and OK trailers. They last as long as the
+  // connection, so they must not be slices of Node's Buffer pool, which would pin a whole slab.
   #headers: Uint8Array = INDEXING_HEADERS;
   #success: Uint8Array = INDEXING_SUCCESS;
   #emptyTable = false;
 
-  /** The standard gRPC response headers. Every returned block must be sent, in order. */
+  /**
+   * Encodes the standard gRPC response headers. The caller must send every block, in order, because
+   * a block may change the peer's dynamic table.
+   */
   headers(): Uint8Array {
     const block = this.#headers;
     if (block === INDEXING_HEADERS) this.#insertHeaders();
     return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
-  /** The trailers for status OK. Every returned block must be sent, in order. */
+  /**
+   * Encodes the trailers for status OK. The caller must send every block, in order, because a block
+   * may change the peer's dynamic table.
+   */
   success(): Uint8Array {
     const block = this.#success;
     if (block === INDEXING_SUCCESS) this.#insertSuccess();

@@ -8,7 +8,10 @@ export interface KeepaliveOptions {
   readonly minTimeMs: number;
   /** The idle time after which the server sends a ping. */
   readonly intervalMs: number;
-  /** How long to wait after that ping. If this or `intervalMs` is 0, both use gRPC's defaults. */
+  /**
+   * How long the client has to respond to the server's ping before it is disconnected. If this or
+   * `intervalMs` is 0, both use gRPC's defaults.
+   */
   readonly timeoutMs: number;
 }
 

@@ -19,7 +19,7 @@ import {
 } from './frames.ts';
 
 export const GRPC_PREFIX_BYTES = 5;
-/** Holds several of the largest frames that we send. */
+/** The full size of an output buffer, which holds several of the largest frames that we send. */
 const BUFFER_BYTES = 65_536;
 const SPARE_BUFFERS_MAX = 16;
 /** A new buffer starts this small, because thousands of connections may respond at once. */
@@ -34,7 +34,7 @@ export class Output {
   readonly #onFirst: () => void;
   /** True for real sockets, which no longer reference a buffer once its write has completed. */
   readonly #isNetSocket: boolean;
-  /** `NO_BUFFER` while there is nothing to send. */
+  /** The buffer of frames that await `flush`, or `NO_BUFFER` if there are none. */
   #buffer: Buffer = NO_BUFFER;
   #length = 0;
   /** Bytes buffered in the socket after the last write. The socket may have sent some since. */
@@ -65,7 +65,7 @@ export class Output {
     return Math.min(this.pendingBytes, this.totalBytes - this.#dataEnd);
   }
 
-  /** Whether over `bytes` are pending and the socket is backed up. If so, 'drain' will follow. */
+  /** Whether more than `bytes` are unsent and the socket is full. If so, it will emit 'drain'. */
   exceeds(bytes: number): boolean {
     if (this.pendingBytes <= bytes) return false;
     if (!this.#socket.writableNeedDrain) this.flush();
@@ -90,7 +90,8 @@ export class Output {
       release(buffer);
       return;
     }
-    // A queued write pins its whole buffer, so copy a mostly empty one if memory is scarce.
+    // A write queued in the socket keeps its whole buffer alive. If memory is scarce and the buffer
+    // is mostly empty, write a copy of the used part instead.
     const isScarce = this.#backlog > 0 || this.#account.memory.socketBytesMax < BUFFER_BYTES;
     if (!this.#isNetSocket || (isScarce && used < BUFFER_BYTES / 2)) {
       const copy = Buffer.allocUnsafeSlow(used);

@@ -100,7 +100,8 @@ export function parseHead(fields: readonly HeaderField[]): RequestHead {
     }
   }
   const head = classify(draft);
-  // As on etcd's TLS ports, even an invalid content type means gRPC if it has application/grpc.
+  // A request that is not valid gRPC is treated as plain HTTP, unless its content type contains
+  // application/grpc. etcd's TLS ports route requests the same way.
   if (head.kind !== 'refused' || draft.contentType.includes(CONTENT_TYPE)) return head;
   return plainHead(draft, fields, head);
 }
@@ -122,8 +123,8 @@ const COLON = 0x3a;
 const PSEUDO_NAMES: readonly string[] = [':method', ':path', ':scheme', ':authority'];
 
 /**
- * Returns false if the field is unknown or repeated. A repeat is unsafe because a proxy may have
- * checked one copy while this server would use the other.
+ * Records a pseudo-header, or returns false if it is unknown or repeated. A repeat is unsafe
+ * because a proxy may have checked one copy while this server would use the other.
  */
 function takePseudo({ pseudo, metadata }: ParseState, field: HeaderField): boolean {
   const { name, value } = field;
@@ -221,7 +222,10 @@ export const TIMEOUT_UNITS: Readonly<Record<string, number>> = {
   u: 1e-3,
   n: 1e-6,
 };
-/** A shorter timeout fails immediately, because in etcd it expires before the handler runs. */
+/**
+ * A call whose `grpc-timeout` is below this fails at once with DeadlineExceeded, because in etcd
+ * such a timeout expires before the handler runs.
+ */
 const PASSED_TIMEOUT_MS = 0.01;
 /** A `grpc-timeout` has at most eight digits and a unit. */
 const TIMEOUT_LENGTH_MAX = 9;

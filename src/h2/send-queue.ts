@@ -9,7 +9,10 @@ import { limits } from '../base/limits.ts';
 import { type Message, partsOf } from '../base/message.ts';
 import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
 
-/** A message up to this size is copied behind its prefix, which is cheaper than a second piece. */
+/**
+ * A message up to this size is copied into one buffer with its gRPC prefix, which is cheaper than
+ * queuing the two separately.
+ */
 const JOINED_BYTES_MAX = 1024;
 
 export class SendQueue {
@@ -36,7 +39,8 @@ export class SendQueue {
   }
 
   #push(piece: Uint8Array, isOneOfMany = false): void {
-    // Long parts are not copied: other calls may share them, and they pin only their own message.
+    // A long part of a message is queued without a copy, because other calls may be sending the
+    // same bytes, and it keeps no memory alive beyond its own message.
     const isShared = isOneOfMany && piece.length >= limits.sharedPieceBytesMin;
     this.#pieces.push(this.#account.hold(isShared ? piece : detached(piece)));
     this.bytes += piece.length;

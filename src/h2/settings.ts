@@ -11,7 +11,7 @@ import {
 const SETTING_BYTES = 6;
 const FRAME_BYTES_MAX = 0xffffff;
 
-/** A field is `null` if the frame does not contain that setting. */
+/** The values in a peer's SETTINGS frame. A field is `null` if the frame omits that setting. */
 interface PeerSettings {
   headerTableBytes: number | null;
   initialWindow: number | null;

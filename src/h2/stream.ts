@@ -53,7 +53,10 @@ export interface StreamHost {
   onReset(stream: Stream, code: ErrorCode): void;
 }
 
-/** The minimum charge to `turnBytes` per frame, since a peer can force one-byte frames. */
+/**
+ * Each frame uses at least this much of the send budget, `turnBytes`. Otherwise a peer that forces
+ * one-byte frames could keep the event loop busy for long.
+ */
 const FRAME_COST_BYTES = 100;
 
 function ignore(): void {}
@@ -82,7 +85,9 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   readonly #reader: Pick<MessageReader, 'insideMessage' | 'clear' | 'read'>;
   /** The headers of a plain HTTP request, or `null` for a gRPC call. */
   readonly #plain: PlainHead | null;
-  /** Where each message starts. Plain responses start past the gRPC prefix. */
+  /**
+   * The leading bytes of each framed message to skip: the gRPC prefix for plain HTTP, else none.
+   */
   readonly #startOffset: number;
   #receiveWindow: number = limits.h2StreamWindowBytes;
   /** Bytes received and not yet returned to the peer in a WINDOW_UPDATE. */
@@ -93,7 +98,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   /** The status set by `end` or `reply`. It is sent once the queue is empty. */
   #status: { readonly code: Code; readonly message: string } | null = null;
   #finished = false;
-  /** `null` while there is nothing to send. */
+  /** The response bytes that wait to be sent, or `null` if there are none. */
   #queue: SendQueue | null = null;
 
   constructor(host: StreamHost, id: number, head: CallHead | PlainHead, remoteClosed: boolean) {
@@ -247,9 +252,10 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     }
     this.#queue ??= new SendQueue(this.account);
     this.#queue.add(message, this.#plain === null);
-    // An overflow of the memory for responses may have closed the connection.
+    // Queuing the message may have exceeded the response memory budget and closed the connection.
     if (this.#finished) return false;
-    // Earlier messages wait for `pump`. Sending them here would skip its `onDrain`.
+    // If earlier messages are queued, leave the sending to `pump`. Emptying the queue here would
+    // keep `pump` from calling `onDrain`, for which the handler may be waiting.
     if (isFirst) this.#sendQueued(this.#queue);
     return this.bufferedBytes <= this.#host.callBufferedBytesMax;
   }

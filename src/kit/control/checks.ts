@@ -24,14 +24,17 @@ interface Body {
   readonly groups?: readonly (readonly string[])[];
 }
 
-/** An advance takes CPU time in proportion to its length, and cannot be cancelled. */
+/**
+ * The longest duration of an `advance` or `delay`. Advancing the clock takes CPU time in proportion
+ * to the duration, and cannot be cancelled.
+ */
 const ADVANCE_HOURS_MAX = 48;
-/** A wait must time out before its HTTP request does. */
+/** The longest `timeout` of a wait. It must be below the five-minute limit of an HTTP request. */
 const WAIT_MINUTES_MAX = 4;
 
 /**
- * Throws if the operation would have no effect. `faults` returns the faults that a `heal` or
- * `clear` operation would remove.
+ * Throws if the operation would change nothing, such as a delay of 0, or exceeds a limit. `faults`
+ * returns the faults that a `heal` or `clear` operation would remove.
  */
 export function checkEffect(
   name: string,

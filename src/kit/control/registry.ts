@@ -12,8 +12,8 @@ import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
 
 /**
- * The maximum number of stores, and of links and faults per store or cluster. A cleared fault that
- * was hit can be evicted to make room.
+ * The maximum number of stores, and of links and faults per store or cluster. To make room for a
+ * new fault, the registry may forget one that has affected traffic and has been cleared.
  */
 type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
 
@@ -136,7 +136,8 @@ export class Registry {
     const isOwner = entry.object === owner.etcd;
     owner.isClosed ||= isOwner;
     this.#forget(entry);
-    // The links and faults stay in `owner.owned`, because the response lists the unhit faults.
+    // Remove the paths of a closing store's links and faults, but keep them in `owner.owned`: the
+    // response lists the faults that never affected anything.
     if (isOwner) for (const { path } of owner.owned) this.#entries.delete(path);
     await close().finally(() => {
       if (isOwner) this.#stores--;

@@ -92,7 +92,7 @@ export interface Route {
   readonly path: string;
   /** The resource that the route acts on. Null for the routes that start a store or cluster. */
   readonly resource: Resource | null;
-  /** The operation's name, or `get`. */
+  /** The name of the test kit method to call, or `get` if the route only reads the resource. */
   readonly name: string;
   readonly operation: Operation;
   readonly request: Schema;
@@ -145,7 +145,10 @@ function paramsOf({ params = {} }: Operation): [string, Schema][] {
   return Object.entries(params).map(([key, schema]) => [key, must(schema, 'a JSON argument')]);
 }
 
-/** Builds the method's arguments from a body, in which options objects are flattened. */
+/**
+ * Builds an operation's arguments from a request body. The fields of an options argument are at the
+ * top level of the body, and are collected into an object here.
+ */
 export function argumentsOf({ operation }: Route, body: Record<string, unknown>): unknown[] {
   return paramsOf(operation).map(([key, { properties }]) =>
     properties === undefined
@@ -161,7 +164,7 @@ export function argumentsOf({ operation }: Route, body: Record<string, unknown>)
 const patternOf = (path: string): string => path.replace(/\{\w+\}/g, '([^/]+)');
 const PATTERNS = ROUTES.map((route) => ({ route, pattern: RegExp(`^${patternOf(route.path)}$`) }));
 
-/** The route, with the values of `{id}` and `{name}`. */
+/** Returns the matching route, followed by the path's values for `{id}` and `{name}`. */
 export function findRoute(method: string, path: string): [Route, ...string[]] {
   const atPath = PATTERNS.filter(({ pattern }) => pattern.test(path));
   const found = atPath.find(({ route }) => route.method === method);

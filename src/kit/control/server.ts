@@ -117,7 +117,8 @@ function checkCaller({ headers }: IncomingMessage, token: string): void {
 async function readJson(request: IncomingMessage, bytesMax: number): Promise<unknown> {
   const chunks: Buffer[] = [];
   let bytes = 0;
-  // The rest of a refused body is discarded, so that a client that is sending gets the response.
+  // An oversized body is still read and discarded, so that a client that has not finished sending
+  // receives the 413 response.
   await new Promise((resolve, reject) => {
     request.once('end', resolve).once('error', reject);
     request.on('data', (chunk: Buffer) => {

@@ -15,7 +15,10 @@ const SHAPES: Readonly<Record<JsonType, string>> = {
   null: 'null',
 };
 
-/** Throws a `ValueError`. `path` names the value; it is empty for the whole body. */
+/**
+ * Throws a `ValueError` unless `value` matches `schema`. `path` names the value in the error, and
+ * is empty for the whole request body.
+ */
 export function validate(schema: Schema, value: unknown, path = ''): void {
   const refuse = (wanted: string, found: unknown): never => {
     throw new ValueError(`${path || 'the body'} must be ${wanted}, not ${found}`);

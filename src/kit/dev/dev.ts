@@ -43,7 +43,7 @@ const PORT = 2379;
 const CHANGES_TOLD_MAX = 20;
 const VALUE_SHOWN_MAX = 60;
 
-/** Returns the exit code. */
+/** Runs `etcd-node dev` with the arguments `words`, and returns the exit code. */
 export function dev(words: readonly string[]): Promise<number> {
   return withArguments(words, SYNTAX, async (given) => {
     const stopping = new AbortController();
@@ -52,7 +52,8 @@ export function dev(words: readonly string[]): Promise<number> {
     });
     const etcd = await start(given);
     const changes = etcd.client.watch({ prefix: '' });
-    // The watch must exist before the greeting, to miss no change. `tellChanges` reports a failure.
+    // Wait for the watch before announcing the member, so that no client's change is missed. If the
+    // watch fails, `tellChanges` prints the error.
     await changes.ready().catch(() => {});
     const telling = tellChanges(changes, stopping.signal);
     greet(etcd, given);
@@ -146,8 +147,8 @@ function write(now: Date, style: Style, text: string): void {
 }
 
 /**
- * Prints like a log, dropping lines so that a stalled or closed reader cannot stop the member. A
- * Windows console needs Node's stream instead, which converts the text.
+ * Writes to stdout, and drops lines if the reader stalls or closes, so that printing cannot stop
+ * the member. On Windows it uses Node's stream, which converts the text for the console.
  */
 const print =
   process.platform === 'win32'

@@ -1,6 +1,6 @@
 /**
- * `etcd-node go-package`: copies `etcdtest` into a Go module. Requiring it as a module would need a
- * replace directive, which the importers of a library do not inherit.
+ * `etcd-node go-package`: copies the Go package `etcdtest` into the user's module. As a dependency
+ * it would need a `replace` directive in go.mod, which the module's importers would not inherit.
  */
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -21,7 +21,7 @@ Copies the Go package etcdtest into your module, by default to ${DIRECTORY}. It 
 test its own etcd. Commit the copy, and run this again after an upgrade.
 `;
 
-/** Returns the exit code. */
+/** Runs `etcd-node go-package` with the arguments `words`, and returns the exit code. */
 export function goPackage(words: readonly string[]): Promise<number> {
   const syntax = { usage: USAGE, ownFlags: {}, reserved: flagNames };
   return withArguments(words, syntax, async ({ positionals: [directory = DIRECTORY, extra] }) => {

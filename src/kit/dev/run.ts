@@ -16,7 +16,7 @@ ETCDCTL_API=3 set, and exits with the program's exit code. With --control, both 
 parent process exits.
 `);
 
-/** Returns the exit code. */
+/** Runs `etcd-node run` with the arguments `words`, and returns the exit code. */
 export function run(words: readonly string[]): Promise<number> {
   const end = words.includes('--') ? words.indexOf('--') : words.length;
   const [program = '', ...args] = words.slice(end + 1);

@@ -1,4 +1,4 @@
-/** `etcd-node serve`: the cluster of `run` without a program, for a fixture or a container. */
+/** `etcd-node serve`: runs a temporary cluster until stopped, for a test fixture or container. */
 
 import { programName } from '../../base/program-name.ts';
 import { orderSeedLine } from '../../config/order-seed.ts';
@@ -13,7 +13,7 @@ Starts an in-memory cluster, and prints ETCD_ENDPOINTS and the other variables a
 It stops on SIGINT or SIGTERM, when its parent process exits, or when a pipe on stdin is closed.
 `);
 
-/** Returns the exit code. */
+/** Runs `etcd-node serve` with the arguments `words`, and returns the exit code. */
 export function serve(words: readonly string[]): Promise<number> {
   return withArguments(words, SYNTAX, (given) => {
     const stopped = new Promise<string>((resolve) => {

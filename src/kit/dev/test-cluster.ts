@@ -86,7 +86,7 @@ const SWITCH: OwnFlag<boolean> = {
   parse: (text, name) => oneOf('true', 'false').parse(text, name) === 'true',
 };
 
-/** Parses only the JSON. `startCluster` validates its fields. */
+/** Parses the value of `--auth` as JSON. `startCluster` validates the fields later. */
 const AUTH: OwnFlag<ClusterFlags['auth']> = {
   isSwitch: true,
   parse(text) {
@@ -133,7 +133,7 @@ export function syntaxOf(usage: string): Syntax<ClusterFlags> {
   };
 }
 
-/** Runs `use` with the variables of a temporary cluster, and closes everything afterwards. */
+/** Starts a temporary cluster, runs `use` with its environment variables, and then closes it. */
 export async function withCluster(
   { own, options, positionals }: Arguments<ClusterFlags>,
   use: (variables: Variables, cluster: EtcdCluster) => Promise<number>,
@@ -197,7 +197,7 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
   return { ...own, 'control-port': port, ports: `${first + 1}-${last}` };
 }
 
-/** Only reports the error, so that the stores of other tests keep running. */
+/** Prints a member's fatal error without exiting, so that other tests' stores keep running. */
 function onFatal(error: unknown): void {
   stdio.err(`${programName()}: a member has stopped: ${error}\n`);
 }

@@ -3,7 +3,7 @@
 import type { EtcdCluster } from '../embed/cluster.ts';
 import { type OwnFlag, UsageError } from './arguments.ts';
 
-/** An undefined value removes an inherited variable. */
+/** Environment variables for a child process. An undefined value unsets an inherited variable. */
 export type Variables = Readonly<Record<string, string | undefined>>;
 
 const NAMES = [
@@ -20,7 +20,7 @@ const NAMES = [
   'ETCD_CONTROL_CLUSTER',
 ] as const;
 
-/** `--env NAME=VALUE`. The values keep their placeholders until the cluster has started. */
+/** Parses `--env NAME=VALUE`. Placeholders such as `{url}` are filled in once the cluster runs. */
 export const ENV: OwnFlag<Readonly<Record<string, string>>> = {
   parse(text, flag, earlier) {
     const [, name, value = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? [];

@@ -9,7 +9,8 @@ import { isReservable, type Reservation, reservePort } from './port-reservation.
 /** Reserved ports. A stopped member keeps its port, although the OS sees it as free. */
 const taken = new Set<number>();
 /**
- * Ports are allocated round-robin, so that a closed store's client does not reach the next store.
+ * The offset in the port range at which the next search starts. It rotates, so that a new store
+ * does not reuse the port of one just closed, whose clients may still be reconnecting.
  */
 let turn = 0;
 
@@ -60,7 +61,10 @@ export class Ports {
     return assigned;
   }
 
-  /** Replaces port 0 with a reserved port, if `urls` is a single URL that `isReservable`. */
+  /**
+   * Replaces port 0 with a port that stays reserved until `release`. This works only on Linux, for
+   * a single loopback URL. Otherwise it returns `urls` unchanged.
+   */
   async reserve(urls: readonly string[]): Promise<readonly string[]> {
     const [url = ''] = urls;
     const reservation = urls.length === 1 && isReservable(url) ? await reservePort() : null;
@@ -75,7 +79,9 @@ export class Ports {
   }
 }
 
-/** Checks only for EADDRINUSE. The real listener reports any other error. */
+/**
+ * Whether listening fails with EADDRINUSE. Other errors are left for the real listener to report.
+ */
 async function isInUse(port: number, host: string): Promise<boolean> {
   const server = createServer((socket) => socket.destroy());
   try {

@@ -20,7 +20,10 @@ type OpenChannel = ClientRuntime['openChannel'];
 /** The pause and the URL mapping that a link applies to its client. */
 export interface Detour {
   readonly pause?: Pause;
-  /** The link's URL for a member's own URL, which the client may learn from the member list. */
+  /**
+   * Maps a member's URL to the link's URL for that member, so that a client that learns URLs from
+   * the member list still connects through the link.
+   */
   route(url: string): string | undefined;
 }
 
@@ -45,7 +48,10 @@ export class Clients {
   /** Pending while clients may not yet have noticed that their connections were closed. */
   #doubt: Promise<void> | null = null;
 
-  /** Creates a client. With `shared`, it runs on that time, and `advance` waits for its calls. */
+  /**
+   * Creates a client. If `shared` is given, the client's timers use its clock, and advancing that
+   * clock waits for the client's calls in flight.
+   */
   connect(
     urls: readonly string[],
     options: ConnectOptions,
@@ -74,7 +80,10 @@ export class Clients {
     if (urls.length > 0) for (const avoid of [...this.#avoiders]) avoid(urls);
   }
 
-  /** Delays new calls until `disconnectsNoticed` resolves, for callers that cannot await it. */
+  /**
+   * Delays the clients' new calls until they have noticed the connections that were just closed. It
+   * is for synchronous code, which cannot await `disconnectsNoticed`.
+   */
   expectDisconnects(): void {
     const doubt = disconnectsNoticed().then(() => {
       if (this.#doubt === doubt) this.#doubt = null;
@@ -101,7 +110,10 @@ export class Clients {
   }
 }
 
-/** Merges `own` over `defaults`. A token replaces the default login, and a CA the TLS defaults. */
+/**
+ * Merges `own` over `defaults`. If `own` has a token, the default username and password are
+ * dropped. If it has a CA, the default TLS options are dropped.
+ */
 export function mergeOptions(defaults: ConnectOptions, own: ConnectOptions): ConnectOptions {
   const { tls, ...login } = defaults;
   const { username: _username, password: _password, ...anonymous } = login;

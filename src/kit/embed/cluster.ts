@@ -63,8 +63,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
   /**
-   * The seed in use. Pass it as the option `orderSeed` to repeat the orders that it chose. Null
-   * without `behaveAs: '3.7'`.
+   * The seed with which `behaveAs: '3.7'` varies the order of calls and events, or null without
+   * that option. Pass it as the option `orderSeed` to repeat the same choices.
    */
   readonly orderSeed: number | null;
   /**
@@ -80,11 +80,11 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    */
   advance(duration: string | number): Promise<void>;
   /**
-   * Waits for a leader that a majority follows, and returns it. Members that a fault no longer cuts
-   * off have rejoined and caught up by then. `client` and the clients of links have
-   * left the members that are still cut off or paused.
+   * Waits for a leader that a majority follows, and returns it. By then, members that were cut off
+   * by a fault that is now cleared have caught up. `client` and the clients of links have failed
+   * over from any members that are still cut off or paused.
    *
-   * @throws `Error` if there is none after ten election timeouts.
+   * @throws `Error` if there is no leader after ten election timeouts.
    */
   leader(): Promise<Etcd>;
   /** Shuts a member down, and closes its own `client`. A leader transfers its leadership first. */
@@ -141,7 +141,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    */
   disturbDisk(name: string, fault?: DiskFault): Fault;
   /**
-   * Opens separate URLs for one client, on which its traffic can be cut, delayed or held.
+   * Opens a link: proxy URLs for one client, whose traffic can then be cut, delayed or held without
+   * affecting other clients.
    *
    * @throws `ValueError` if an open link has the same name.
    */
@@ -151,7 +152,7 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   /** Restarts all current members as voters with the initial data, as `Etcd.reset` describes. */
   reset(): Promise<void>;
   /**
-   * Returns all keys and values with every acknowledged write, as `Etcd.dump` does.
+   * Returns all keys and values, as `Etcd.dump` does. The result reflects every acknowledged write.
    *
    * @throws `ValueError` without a quorum. `member(name).dump()` then reads a member's own copy.
    */
@@ -218,7 +219,8 @@ export async function startCluster(
     throw new ValueError(`startCluster needs the number of members, such as 3, not ${given}`);
   }
   const plan = planOf(options);
-  // `behaveAs: '3.7'` keeps etcd's timing, because fast elections would hide client timeouts.
+  // `behaveAs: '3.7'` keeps etcd's election timeout. With a shorter one, a test would miss the
+  // client timeouts that a real election causes.
   const isFast = plan.kit.time !== 'manual' && plan.settings.extBehaveAs !== '3.7';
   const pace = plan.isInMemory && isFast ? FAST : {};
   return EmbeddedCluster.start(size, { ...plan, settings: { ...pace, ...plan.settings } });
@@ -229,7 +231,10 @@ const CUT = { loss: 1, delayMs: 0 } as const;
 export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   readonly #group: Group;
   readonly #handles = new Map<Host, EmbeddedEtcd>();
-  /** The latest fault for each key. A new fault with the same key replaces it. */
+  /**
+   * The latest partition, and the latest `disturb` fault of each direction (keyed by `from to`). A
+   * new fault clears the previous one with the same key.
+   */
   readonly #replaceable = new Map<string, Fault>();
   #client: EtcdClient | null = null;
   #lastNumber = 0;
@@ -428,7 +433,8 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     const { delay = 0, loss = 0 } = how;
     if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
     for (const name of [from, to]) this.#host(name);
-    // A delay from a member to itself is ignored, so that a test can loop over all pairs.
+    // Only loss is refused when `from` equals `to`. A delay is accepted and does nothing, so that a
+    // test can loop over all pairs of members.
     if (from === to && loss > 0) {
       throw new ValueError(`disturb() needs two different members, not ${to} twice`);
     }
@@ -511,7 +517,10 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     throw new Error('no leader was elected: a majority must be running and connected');
   }
 
-  /** Skips etcd's strict reconfiguration check, which needs peers to be connected for 5 s. */
+  /**
+   * Returns the object that changes the membership through `leader`. It skips etcd's strict
+   * reconfiguration check, which needs peers to have been connected for 5 s.
+   */
   #changes(leader: Host): MemberChanges {
     const { replica } = this.#group.memberOf(leader);
     const { clock } = this.#group.time;

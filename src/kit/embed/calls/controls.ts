@@ -24,7 +24,7 @@ import type {
 
 /** Faults that can block a client indefinitely, before its call reaches the log. */
 const BLOCKING = ['pause', 'blackHole', 'silenceConnections'];
-/** A delay of at least this length counts as blocking too. */
+/** A delay fault of at least this length is treated as blocking the client, like a pause. */
 const BLOCKING_DELAY_MS = 10_000;
 
 export abstract class ScopedCalls implements CallControls {
@@ -102,17 +102,17 @@ export abstract class ScopedCalls implements CallControls {
   protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
     const text = operationText(this.#scope, name, ...args);
     this.#calls.logged(fault, text, BLOCKING.includes(name));
-    // Never report a link's pause as unhit: hits count only traffic, but the pause may have delayed
-    // the client's timers.
+    // Never report that a link's pause affected nothing. `hits` counts only traffic, but the pause
+    // may have delayed the client's timers.
     if (name === 'pause' && this.#scope.link !== undefined) this.#calls.unhit.forget(fault);
     return fault;
   }
 
-  /** Like `logged`, for a delay fault, which counts as blocking if the delay is long. */
+  /** Logs a delay fault that the method `name` has injected. A long delay is marked as blocking. */
   protected loggedDelay(fault: Fault, name: string, given: unknown, delay: string | number): Fault {
     const text = operationText(this.#scope, name, given);
     this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
-    // Without options, `disturbDisk` only clears the previous fault, so no hit is expected.
+    // `disturbDisk({})` only clears the previous fault, so do not report that it affected nothing.
     if (JSON.stringify(given) === '{}') this.#calls.unhit.forget(fault);
     return fault;
   }

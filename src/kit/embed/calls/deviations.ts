@@ -25,8 +25,8 @@ export function noticingDeviations(caller: Cancellable, method: string): NoteOut
     const outcome = rescue;
     rescue = null;
     if (outcome === null) return;
-    // A call that failed anyway reports no deviation. The exception is the removal of a lock's key,
-    // which unblocks other waiters.
+    // A call that failed here too fared no better than on etcd, so nothing is reported. The
+    // exception is a failed lock whose key was removed: on etcd that key would block other waiters.
     const hasFailed = caller.cancelled || OUTAGES.includes(codeOf(error));
     if (hasFailed && outcome !== ETCD_OUTCOMES.lockKey) return;
     if (call !== null) call.spared = outcome;

@@ -37,8 +37,8 @@ interface Target {
 type Response = Message | Promise<Message>;
 
 /**
- * The errors that are the result of executing a request. They are lost or held like any other
- * response. After any other error the request was refused, or its outcome is unknown.
+ * The errors which show that a request was executed, so faults on responses apply to them as to a
+ * success. Any other error means that the request was refused, or that its outcome is unknown.
  */
 const RESULTS: ReadonlySet<unknown> = new Set([
   errors.keyNotFound,
@@ -183,8 +183,8 @@ export class Interceptor {
     let failure = isMoot() ? undefined : rules.failure(call);
     if (failure?.rule.isCarriedOut === false) fail(failure);
 
-    // A hold on the response is reserved now, so that calls get it in order of arrival. Whether it
-    // applies is known only after the call has executed.
+    // Reserve a `hold` fault for the response before executing, so that the first call to arrive
+    // gets it rather than the first to finish. `confirmed` checks afterwards that it applies.
     let hold = rules.hold(call, true);
     let candidates = rules.active;
     // A held request simulates a delayed one, so it is executed even if its client has left.
@@ -202,7 +202,7 @@ export class Interceptor {
       const canApply = wasExecuted && !caller.cancelled;
       if (canApply && reserved?.rule.matches(call)) return reserved;
       reserved?.giveBack();
-      // Search for a matching fault again, because an earlier call may have given one back.
+      // Search again: another call may meanwhile have released a fault that it had reserved.
       return canApply ? take() : undefined;
     };
     hold = confirmed(hold, () => rules.hold(call, true, candidates));

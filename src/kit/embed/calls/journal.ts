@@ -21,7 +21,7 @@ interface Waiter {
 
 export const WAIT_FIELDS = { count: 'a number', timeout: null } as const;
 
-/** Bounds the log's memory. Keys are not truncated, so that filters are exact. */
+/** The call log's memory limit. Entries can be large, since filters need their keys in full. */
 const BYTES_MAX = 32 * 1024 * 1024;
 const SPAN_OVERHEAD_BYTES = 64;
 const WAITERS_MAX = 1000;
@@ -29,7 +29,10 @@ const ENTRIES_IN_ERROR = 20;
 
 export class Journal {
   readonly isEnabled: boolean;
-  /** The maximum number of entries. Lease expiries are not counted, so as not to evict calls. */
+  /**
+   * The maximum number of entries other than lease expiries. Counting those would let a burst of
+   * expiries evict the calls.
+   */
   readonly #size: number;
   /** The maximum number of entries, including lease expiries. */
   readonly #capacity: number;
@@ -171,7 +174,7 @@ export class Journal {
     for (const waiter of this.#waiters) waiter.fail(reason);
   }
 
-  /** Drops all entries. IDs keep increasing, so that an earlier `after` stays valid. */
+  /** Drops all entries. IDs are not reused, so an ID saved for `CallFilter.after` stays valid. */
   clear(): void {
     while (this.#firstId <= this.#lastId) this.#dropOldest();
     this.#dropped = 0;

@@ -40,7 +40,10 @@ const SERVICES_READ = new Set([
 export const WRITE_METHODS: ReadonlySet<string> = new Set(
   'put deleteRange leaseRevoke lock unlock campaign proclaim resign'.split(' '),
 );
-/** The protobuf tags of a response's field 1 (the header) and field 2 (if it is a varint). */
+/**
+ * The protobuf tags of a response's header and of its second field, which is `succeeded` for a txn
+ * and the lease ID for a grant.
+ */
 const TAG_HEADER = 10;
 const TAG_SECOND = 16;
 /** The tag of `header.revision`. Decoding the whole header would allocate two bigints per call. */
@@ -103,7 +106,7 @@ export class CallRecord {
   readResponse(response: Message): void {
     // The first chunk is enough, because the recorded fields precede any long value.
     const [bytes = new Uint8Array()] = partsOf(response);
-    // The first field of a streamed range is not a header.
+    // Skip responses that do not start with a header. A streamed range has other data in field 1.
     if (bytes[0] !== TAG_HEADER || this.method === 'rangeStream' || this.method === 'list') return;
     const reader = new Reader(bytes);
     reader.tag();
@@ -144,7 +147,7 @@ export class CallRecord {
   }
 }
 
-/** Returns null for a malformed request, which the server then refuses with etcd's error. */
+/** Decodes a request, or returns null if it is malformed. The server reports that error itself. */
 export function decodeOrNull<T>(decoder: (reader: Reader) => T, bytes: Uint8Array): T | null {
   try {
     return decode(decoder, bytes);

@@ -20,7 +20,10 @@ import {
 import type { CallRecord } from './record.ts';
 import type { Call, CallFault, CallHold, CallHoldOptions, CallWaitOptions } from './types.ts';
 
-/** The fields that a rule matches on. Not every message of a stream has a record in the log. */
+/**
+ * The fields that decide whether a fault matches a message. This is not a whole `CallRecord`,
+ * because faults also apply to stream messages that are not logged.
+ */
 export type Message = Pick<CallRecord, 'origin' | 'method' | 'spans' | 'isBackground'> &
   Partial<Pick<CallRecord, 'isWrite' | 'wroteNothing'>>;
 
@@ -29,7 +32,7 @@ export type Condition = 'method' | 'background' | 'scope' | 'key' | 'isWrite' | 
 export interface Rule {
   readonly scope: Scope;
   readonly text: string;
-  /** Null matches any method. */
+  /** The RPC method that the fault applies to, or null for any method. */
   readonly method: string | null;
   readonly isCarriedOut: boolean;
   readonly times: number;
@@ -46,7 +49,10 @@ const FAIL_FIELDS = { ...HOLD_FIELDS, code: ERROR_CODES, message: 'a string' } a
 
 /** A fault for at least this many calls simulates an outage, and hits background requests too. */
 const OUTAGE_TIMES_MIN = 100;
-/** Faults for these methods (null: any) skip the client's background requests. */
+/**
+ * A fault on one of these methods (null: no method given) skips the requests that the client sends
+ * by itself, unless the fault simulates an outage.
+ */
 const FOREGROUND_METHODS = [null, 'range', 'txn', 'leaseRevoke', 'memberList'];
 
 function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Rule {
@@ -62,7 +68,8 @@ function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Ru
   checkIsWrite(isWrite, method);
   const isCarriedOut = isForEvents || given.isCarriedOut === true;
   const sparesBackground = times < OUTAGE_TIMES_MIN && FOREGROUND_METHODS.includes(method);
-  // A `fail` on the responses of `watch` also matches events. A `hold` must name `watchEvent`.
+  // Watch events match a fault that names `watchEvent`. They also match a `fail` fault on responses
+  // (`isCarriedOut`) that names `watch` or no method.
   const takesEvents =
     isForEvents || (kind === 'fail' && isCarriedOut && (method ?? 'watch') === 'watch');
   const conditions: Rule['conditions'] = {
@@ -86,8 +93,10 @@ function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Ru
 }
 
 /**
- * Invariant: each successful `take` ends in a hit or in `giveBack`, so only calls that the fault
- * affected count towards `times`.
+ * A fault that affects up to `rule.times` matching calls. A call first reserves a use with `take`.
+ *
+ * Invariant: each reserved use is either counted in `hits` or returned with `giveBack`, so only
+ * calls that the fault affected count towards `times`.
  */
 export class RuleFault extends InjectedFault<Rule> {
   /** The number of hits, plus the uses reserved by calls that are still executing. */
@@ -115,7 +124,7 @@ export class Failure extends RuleFault {
     this.#error = new EtcdError(Code[code === 'CANCELLED' ? 'CANCELED' : code], message);
   }
 
-  /** Counts a hit after `take`, and returns the error for the call. */
+  /** Counts the use that `take` reserved as a hit, and returns the error to fail the call with. */
   strike(): EtcdError {
     if (++this.hits >= this.rule.times) this.clear();
     return this.#error;
@@ -204,7 +213,10 @@ export class Rules {
     });
   }
 
-  /** Reserves the oldest matching `fail` fault. `isCarriedOut`, if given, must match too. */
+  /**
+   * Reserves one use of the oldest `fail` fault that matches `message`. `isCarriedOut` limits the
+   * search to faults on responses (true) or on requests (false).
+   */
   failure(
     message: Message,
     isCarriedOut?: boolean,

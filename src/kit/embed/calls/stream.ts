@@ -18,7 +18,7 @@ import {
 import type { StreamRecords } from './stream-records.ts';
 
 interface StreamParts {
-  /** The message that represents opening the stream when rules are matched. It has no keys. */
+  /** A placeholder message without keys, used to match faults against the opening of the stream. */
   readonly opening: Message;
   readonly records: StreamRecords;
   readonly rules: Rules;
@@ -53,7 +53,10 @@ export class InterceptedStream implements Output<Encoded> {
   readonly #parts: StreamParts;
   readonly #requests: Lane = { queue: [], bytes: 0 };
   readonly #responses: Lane = { queue: [], bytes: 0 };
-  /** Whether the application awaits the next response, which is otherwise background traffic. */
+  /**
+   * Whether the next response is for the application. If not, faults treat it as part of the
+   * client's background traffic, such as lease renewals.
+   */
   #isAwaited: boolean;
   #isOver = false;
   #onDrain: (() => void) | null = null;
@@ -89,7 +92,9 @@ export class InterceptedStream implements Output<Encoded> {
     if (failure.take({ ...opening, spans: records.spans })) this.#abort(failure.strike(), true);
   }
 
-  /** Includes held responses, so that the service stops producing as for a slow client. */
+  /**
+   * The unsent response bytes. Held responses count, so a hold applies backpressure to the service.
+   */
   get bufferedBytes(): number {
     return this.#parts.output.bufferedBytes + this.#responses.bytes;
   }

@@ -117,8 +117,9 @@ export interface CallHoldOptions extends KeyFilter {
   /** How many calls are held. Default: 1, and `Infinity` for `watchEvent`. */
   readonly times?: number;
   /**
-   * Execute the request, and hold its response. The calls that `CallFault.isCarriedOut` skips are
-   * not held. By default the request is held before it is executed.
+   * Whether to execute the request and hold its response. A call that the member refuses or whose
+   * client has left is then not held, nor, with `isWrite: true`, is one that wrote nothing. By
+   * default the request is held before it is executed.
    */
   readonly isCarriedOut?: boolean;
 }
@@ -147,11 +148,11 @@ export interface CallWaitOptions {
 /** Selects entries of the call log. A call matches if all given fields do. */
 export interface CallFilter extends KeyFilter {
   /**
-   * The method, as in `Call.method`. `get` stands for `range`, and `delete` for `deleteRange`.
-   * Default: any method.
+   * Only calls of this RPC, such as `put`. `get` stands for `range`, and `delete` for
+   * `deleteRange`. Default: any method.
    */
   readonly method?: NonNullable<CallFault['method']> | 'watchEnd' | 'watchProgress';
-  /** The outcome, as in `Call.outcome`. Default: any outcome. */
+  /** Only calls with this outcome: a gRPC status, `PENDING` or `HELD`. Default: any outcome. */
   readonly outcome?: Call['outcome'] | 'CANCELLED';
   /** Only calls with a higher `id`, such as those after `callLog().lastId`. Default: 0. */
   readonly after?: number;
@@ -170,11 +171,11 @@ export interface Call {
   readonly id: number;
   /** When the call arrived, in milliseconds since the start. It follows manual time, if used. */
   readonly timeMs: number;
-  /** The name of the member that received it. */
+  /** The name of the member that received the call. */
   readonly member: string;
   /** The client's connection as the member sees it: `host:port`. */
   readonly client: string;
-  /** The name of the link that it came through, if any. */
+  /** The name of the link that the call came through, if any. */
   readonly link: string | null;
   /** Whether the call came over gRPC or through the JSON gateway. */
   readonly protocol: 'grpc' | 'gateway';
@@ -195,7 +196,10 @@ export interface Call {
   readonly outcome: CodeName | 'PENDING' | 'HELD';
   /** The text of the error, or null if there is none. */
   readonly error: string | null;
-  /** The revision of the response, even a lost or held one. For events, that of the last event. */
+  /**
+   * The revision in the response's header, even if a fault dropped or held the response. For a
+   * `watchEvent`, it is the revision of the last event.
+   */
   readonly revision: number | null;
   /** Whether the conditions of a transaction held. It is null for other calls. */
   readonly succeeded: boolean | null;
@@ -248,7 +252,7 @@ export interface CallLog {
 
 /** A fault that has affected nothing, and so has tested nothing. */
 export interface UnhitFault {
-  /** The `id` of the log entry of its injection. */
+  /** The `id` of the call log entry that records the injection of this fault. */
   readonly id: number;
   /** The operation that injected the fault, as the log shows it. */
   readonly text: string;

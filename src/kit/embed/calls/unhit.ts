@@ -95,7 +95,10 @@ function nearMisses(rule: Rule, injection: Injection, calls: readonly CallRecord
     });
 }
 
-/** Returns why `call` missed the fault, or null if it differs in more than one respect. */
+/**
+ * Returns why the fault did not affect `call`. Returns null unless the call almost matched, which
+ * means that it failed at most one of the fault's conditions.
+ */
 function reasonOf(rule: Rule, { id, endId }: Injection, call: CallRecord): Reason | null {
   if (!FAULT_METHODS.includes(call.method)) return null;
   let reason: Reason | null = call.id < id ? 'early' : call.id > endId ? 'late' : null;
@@ -112,7 +115,10 @@ function reasonOf(rule: Rule, { id, endId }: Injection, call: CallRecord): Reaso
   return call.outcome === 'OK' ? 'reserved' : 'refused';
 }
 
-/** A call of another method is a near miss only if both methods work on keys. */
+/**
+ * Classifies a call that matches a fault in all but its method. Returns null, so that the call is
+ * not reported, unless both the call and the fault's `method` work on keys.
+ */
 function methodReasonOf(method: string | null, call: CallRecord): Reason | null {
   if (method === null || !hasKeys(method) || call.spans.length === 0) return null;
   return call.isWrite && (method === 'txn' || WRITE_METHODS.has(method)) ? 'writeMethod' : 'method';
