@@ -111,7 +111,10 @@ async function withReports<Server extends Etcd | EtcdCluster>(
   };
 }
 
-/** Prints a test's logs and then its error, which runners print only at the end of a file. */
+/**
+ * Prints a failed test's logs, followed by its error. Test runners print the error too, but only
+ * once the whole file has run, far from the logs.
+ */
 export function printFailure(logs: string, testName: string, error: unknown): void {
   const { message = typeof error === 'string' ? error : inspect(error) } = Object(error);
   const summary = String(message).slice(0, MESSAGE_LENGTH_MAX).trimEnd();
@@ -124,7 +127,7 @@ function logSince(atStart: ServerLog, now: ServerLog, isManual: boolean): string
   const ready = now.lines
     .slice(0, startLines)
     .filter((line) => line.includes('ready to serve client requests'));
-  // Manual time advances in leaps, which a leader mistakes for a slow disk.
+  // Drop warnings of late heartbeats in manual time, where jumps of the clock cause them.
   const later = now.lines
     .slice(startLines)
     .filter((line) => !(isManual && line.includes('failed to send out heartbeat on time')));

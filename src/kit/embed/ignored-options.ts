@@ -4,7 +4,7 @@ import { flagNames, inertFlags, settingName, specOf } from '../../config/flags.t
 import { LOG_SETTINGS, type Plan } from './options.ts';
 import { warn } from './warnings.ts';
 
-/** Flags that have no effect, because only one of their alternatives still exists. */
+/** Flags that have no effect, because only one of the behaviours that they select still exists. */
 const OBSOLETE = ['discovery-fallback', 'v2-deprecation', 'logger'] as const;
 
 const CHOSEN_BY_CLUSTER = ['name', 'initialCluster', 'initialClusterState'] as const;
@@ -19,8 +19,8 @@ export function warnOfIgnoredOptions(given: CallerOptions): void {
 }
 
 /**
- * Like `warnOfIgnoredOptions`, but names command-line flags. Members that start later do not repeat
- * these warnings.
+ * Warns of each setting that has no effect, naming it by its command-line flag. Members that start
+ * later do not repeat these warnings.
  */
 export function warnOfIgnoredFlags(settings: Plan['settings']): void {
   const asFlag = (word: string): string => {

@@ -27,7 +27,7 @@ export interface ExpiredLease {
   readonly keys: readonly string[];
 }
 
-/** The clients of one link. Null stands for all clients that connect directly. */
+/** A lease's holder: the link that its client uses, or null for any client without a link. */
 type Holder = { readonly name: string; readonly isCutOff: boolean } | null;
 
 interface Use {
@@ -36,7 +36,10 @@ interface Use {
   readonly renewedMs: Map<Holder, number>;
 }
 
-/** Revoked leases are swept when the map grows to `STALE_MAX` + twice its size after a sweep. */
+/**
+ * Limits the records kept of revoked leases. They are deleted when the number of all records
+ * reaches `STALE_MAX` plus twice the number that the previous cleanup left.
+ */
 const STALE_MAX = 1024;
 const REVOKES_AT_ONCE = 100;
 
@@ -58,7 +61,7 @@ export class LeaseHolders {
     this.#exists = exists;
   }
 
-  /** Notes the grants and renewals that `inner` executes. */
+  /** Wraps `inner` to record through which link each lease is granted and renewed. */
   gate(inner: RpcGate, holderOf: (caller: Caller) => Holder): RpcGate {
     return {
       ...inner,

@@ -91,7 +91,7 @@ interface LinkParts {
   readonly isAdvertised: boolean;
   readonly proxy: FaultProxy;
   readonly calls: Interceptor;
-  /** Makes the proxy listen, and returns the URL that leads to a member's client URL. */
+  /** Opens a proxy port that forwards to the member URL `target`, and returns that port's URL. */
   forward(target: string): Promise<string>;
   connect(urls: readonly string[], detour: Detour): EtcdClient;
   expireLeases(): Promise<readonly ExpiredLease[]>;
@@ -107,7 +107,7 @@ export class Link extends ScopedCalls implements ClientLink {
   readonly #pause = new Pause();
   /** The active faults that block all lease renewals, even on a new connection. */
   readonly #outages = new Set<InjectedFault<unknown>>();
-  /** Proxy URLs by their targets. */
+  /** Maps each member's client URL to the proxy URL that forwards to it. */
   #routes = new Map<string, string>();
   #client: EtcdClient | null = null;
   #isClosed = false;
@@ -135,7 +135,7 @@ export class Link extends ScopedCalls implements ClientLink {
     this.client.setEndpoints(this.clientUrls);
   }
 
-  /** Whether the client at `address`, as seen by the member on `listenUrls`, uses this link. */
+  /** Whether the connection from `address` to one of a member's `listenUrls` uses this link. */
   carries(address: string, listenUrls: readonly string[]): boolean {
     return this.#proxy.carries(address, listenUrls);
   }
@@ -231,7 +231,10 @@ export class Link extends ScopedCalls implements ClientLink {
     return fault;
   }
 
-  /** Closes connections before clearing faults, so that no held request reaches the new store. */
+  /**
+   * Prepares the link for a reset of the store. Connections are closed before faults are cleared,
+   * so that no request that a fault has held reaches the new store.
+   */
   reset(): void {
     this.#proxy.cut();
     this.heal();

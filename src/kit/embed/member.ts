@@ -50,8 +50,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
   /**
-   * The seed in use. Pass it as the option `orderSeed` to repeat the orders that it chose. Null
-   * without `behaveAs: '3.7'`.
+   * The seed that decides orderings that etcd does not guarantee, such as that of concurrent calls.
+   * Pass it as the option `orderSeed` to repeat them. Null without `behaveAs: '3.7'`.
    */
   readonly orderSeed: number | null;
   /**
@@ -107,7 +107,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    */
   restart(): Promise<void>;
   /**
-   * Opens separate URLs for one client, on which its traffic can be cut, delayed or held.
+   * Opens a proxy with its own URLs, on which a client's traffic can be cut, delayed or held.
    *
    * @throws `ValueError` if an open link has the same name.
    */
@@ -204,14 +204,17 @@ export async function startEtcd(options: WithDurations<EtcdOptions> = {}): Promi
   return new EmbeddedEtcd(group, host);
 }
 
-/** The handle of one host. It stays valid across restarts and resets. */
+/** Implements `Etcd` for one member. The object stays valid across restarts and resets. */
 export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   readonly name: string;
   readonly #group: Group;
   readonly #host: Host;
   /** The client is created on first use, so that it does not slow down the start. */
   #client: EtcdClient | null = null;
-  /** The member that was running when the client was closed. A restart allows a new client. */
+  /**
+   * The member instance at the time when `client` was closed, or null while the client is open.
+   * Once a restart has replaced that instance, the `client` getter creates a new client.
+   */
   #closedWith: Member | null = null;
 
   constructor(group: Group, host: Host) {

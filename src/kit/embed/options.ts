@@ -55,14 +55,14 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
    */
   readonly ports?: string;
   /**
-   * With `'3.7'`, clients meet the errors and waits of etcd 3.7 that this server otherwise spares
-   * them, such as `leader changed`. Use it for code that will run against etcd. Default:
-   * `'etcd-node'`, with one warning when a call is spared; giving that value silences the warning.
+   * With `'3.7'`, clients get the errors and delays of etcd 3.7 that this server otherwise avoids,
+   * such as `leader changed`. Use it for code that will run against etcd. Default: `'etcd-node'`.
+   * If the option is omitted, the first avoided error or delay causes a warning.
    */
   readonly behaveAs?: '3.7' | 'etcd-node';
   /**
-   * With `behaveAs: '3.7'`, the seed for the orders that etcd does not promise, such as that of
-   * concurrent calls. It is a whole number below 2^32. Default: the environment variable
+   * With `behaveAs: '3.7'`, the seed that decides orderings that etcd does not guarantee, such as
+   * that of concurrent calls. It is a whole number below 2^32. Default: the environment variable
    * `ETCD_NODE_ORDER_SEED`, or else a random seed.
    */
   readonly orderSeed?: number;
@@ -149,7 +149,7 @@ export interface Plan {
   /** The server settings, with default listen URLs and absolute paths. */
   readonly settings: Options;
   readonly isInMemory: boolean;
-  /** The options for which the kit chooses the port. */
+  /** The listen URL options that the caller omitted, for which the kit chooses a port. */
   readonly defaultedUrls: readonly ('listenClientUrls' | 'listenPeerUrls')[];
 }
 
@@ -162,7 +162,10 @@ const PATH_SETTING = /(Dir|File|Path)$|^discovery(Cert|Key|Cacert)$/;
 /** The lowest cost that bcrypt allows. etcd's default would add about 60 ms to every login. */
 const BCRYPT_COST = 4;
 
-/** Validates the kit's options, or throws a `ValueError`. Members check etcd's when they open. */
+/**
+ * Validates the kit's options, or throws a `ValueError`. etcd's own settings are validated later,
+ * when a member opens.
+ */
 export function planOf(options: WithDurations<EtcdOptions>): Plan {
   if (shapeOf(options) !== 'an object') {
     throw new ValueError(
@@ -201,7 +204,7 @@ export function planOf(options: WithDurations<EtcdOptions>): Plan {
   return { kit, settings, isInMemory, defaultedUrls };
 }
 
-/** A string as `logger` is etcd's --logger flag. */
+/** Whether an option is the kit's, not etcd's. A string `logger` is etcd's `--logger` flag. */
 function isKitOption([name, value]: [string, unknown]): boolean {
   return Object.hasOwn(KIT_FIELDS, name) && !(name === 'logger' && typeof value === 'string');
 }
@@ -244,7 +247,10 @@ export function checkClientTime(clientTime: EtcdOptions['time'], time: EtcdOptio
 
 const warnedDirs = new Set<string>();
 
-/** A single member on disk defaults to `NAME.etcd`, as etcd does. */
+/**
+ * Defaults the `dataDir` of an on-disk member to `NAME.etcd`, as etcd does. If the member is in
+ * memory by default and that directory exists, warns that it is ignored.
+ */
 export function withDefaultDataDir(plan: Plan): Plan {
   const dataDir = resolve(`${plan.settings.name ?? 'default'}.etcd`);
   if (!plan.isInMemory) return { ...plan, settings: { dataDir, ...plan.settings } };
@@ -259,7 +265,7 @@ export function withDefaultDataDir(plan: Plan): Plan {
   return plan;
 }
 
-/** Settings that tie a member to its addresses, files or cluster. */
+/** Matches the settings that a fork does not inherit: addresses, directories and the cluster. */
 const NOT_FORKED = /Urls$|^(initialCluster|discovery)|^(dataDir|walDir)$/;
 
 /** Plans a fork: a single in-memory member on new ports, with its origin's other settings. */

@@ -11,7 +11,10 @@ export function warn(code: string, text: string): void {
 
 let hasWarnedOfDeviation = false;
 
-/** Warns once per thread that on etcd a call would have had `outcome`, one of `ETCD_OUTCOMES`. */
+/**
+ * Warns, once per thread, that a call avoided an error or delay that etcd would have caused.
+ * `outcome` is the text from `ETCD_OUTCOMES` that describes it.
+ */
 export function warnOfDeviation(method: string, outcome: string): void {
   if (hasWarnedOfDeviation) return;
   hasWarnedOfDeviation = true;

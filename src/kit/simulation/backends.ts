@@ -51,7 +51,7 @@ export class SimulatedBackends {
   /** The backend that a member most recently opened for serving. */
   #serving: { readonly stored: Stored; readonly reportDamage: () => void } | null = null;
   #engine: DamageableEngine | null = null;
-  /** The recorded state digest. Like the real file, it is never synced and can be lost. */
+  /** The contents of the state digest file. As on a real disk, it is unsynced and can be lost. */
   digest: Uint8Array | null = null;
   /** How many times a rebuilt backend has replaced the serving one. */
   replacements = 0;
@@ -109,7 +109,8 @@ export class SimulatedBackends {
     return {
       open: (path, onDamage) => this.#open(access, path, onDamage),
       async isMissing() {
-        // Keep exactly one timed disk operation here, or the runs of existing seeds would change.
+        // Keep exactly one operation on `disk` here. Each draws a random latency, so adding or
+        // removing one would change what existing seeds do.
         await disk.list(snapDir);
         return isDatabaseMissing(files, snapDir);
       },

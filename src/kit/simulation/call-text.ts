@@ -1,4 +1,7 @@
-/** Formats KV, lease and watch calls for the timeline. Other RPCs may contain passwords. */
+/**
+ * Formats KV, lease and watch calls for the timeline. The contents of other RPCs are not shown,
+ * because they may include passwords.
+ */
 
 import { hexId, type Key, type LeaseId } from '../../base/types.ts';
 import {

@@ -32,7 +32,7 @@ export interface ClusterPlan {
   readonly lateMsMax: number;
   /** Whether to simulate an election storm: a slow network, and leaders and voters that crash. */
   readonly isStorm: boolean;
-  /** Keeps the last lines of the trace. */
+  /** Whether the trace keeps its most recent lines as text, in addition to hashing them. */
   readonly isVerbose: boolean;
 }
 
@@ -108,8 +108,8 @@ export class SimulatedCluster implements Environment {
   }
 
   /**
-   * Returns how late a timer fires. Some jitter is always added, because timers that are due at the
-   * same instant cost two simulator events each.
+   * Returns how late a timer fires. Some jitter is always added, for speed: a timer that is due at
+   * the same instant as another event is queued again, which costs a second simulator event.
    */
   timerLateMs(): number {
     const { random, lateMsMax } = this.plan;

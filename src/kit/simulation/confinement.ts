@@ -1,7 +1,8 @@
 /**
  * Keeps simulated code away from real servers: its calls on real clients and sockets fail before
- * anything is sent. All code in a slice counts as simulated. So does code in a run's async context,
- * because a real timer or I/O can resume a worker between slices or after the run.
+ * anything is sent. Code counts as simulated if it runs during a slice (a batch of simulated
+ * events) or in a seed's async context. The context is needed because a real timer or I/O can
+ * resume a worker between slices, or after the seed has finished.
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -12,7 +13,7 @@ import type { Stop } from '../../base/ports.ts';
 import { REAL_CALL_CHECK } from '../../client/system-runtime.ts';
 import { Escape, intercept, replace, sharedPatches, USE_STATE } from './escapes.ts';
 
-/** The interface through which the traps report an escape to a run. */
+/** Receives the error when a seed's code tries to use a real client or socket. */
 export interface Confinement {
   report(found: Escape): void;
 }
@@ -26,7 +27,10 @@ const started = new AsyncLocalStorage<Confinement>();
 let inSlice: Confinement | undefined;
 let sessionPrototype: object | undefined;
 
-/** Installs the network traps. They stay until every caller has called the returned function. */
+/**
+ * Patches real clients and sockets to refuse calls from simulated code. The patches stay until
+ * every caller has called the returned function.
+ */
 export const trapNetwork: () => Stop = sharedPatches(() => [
   // Before Node 24, an enabled AsyncLocalStorage slows down every promise in the process.
   () => started.disable(),
@@ -48,7 +52,10 @@ export function keepConfined(confinement: Confinement): void {
   unreachable.register(confinement, trapNetwork());
 }
 
-/** Confines all code in a slice, even outside code that a worker wakes, like a queue consumer. */
+/**
+ * Treats all code as simulated until the returned function is called. This covers code that a
+ * worker wakes but that lacks the worker's async context, such as the consumer of a queue.
+ */
 export function confineSlice(confinement: Confinement): Stop {
   inSlice = confinement;
   return () => {
@@ -56,7 +63,7 @@ export function confineSlice(confinement: Confinement): Stop {
   };
 }
 
-/** If the caller is simulated, fails its run and throws. */
+/** If simulated code is calling, fails its seed and throws an error that `what` is unsimulated. */
 export function refuseIfSimulated(what: string, advice: string): void {
   const found = refusal(what, advice);
   if (found !== null) throw found;
@@ -98,7 +105,7 @@ function trapSockets(): Stop[] {
     intercept(Socket.prototype, 'end', (_args, callReal, socket: Socket) =>
       isTcp(socket) && isRefused(socket) ? socket : callReal(),
     ),
-    // An HTTP/2 session does not write through its socket's methods.
+    // HTTP/2 needs its own patch, because a session does not write through its socket's methods.
     intercept(sessionPrototype, 'request', (_args, callReal) => {
       refuseIfSimulated('real I/O (an HTTP/2 or gRPC call)', USE_FAKE);
       return callReal();

@@ -39,9 +39,12 @@ export interface Origin {
   onRequest(rpc: string, request: SentRequest): boolean;
   /** Called as a call progresses, so that a fault can be injected at that moment. */
   onProgress(progress: Progress, rpc: string): void;
-  /** Called when a call starts, or dials in order to start. */
+  /** Called when the worker starts a call, or opens a connection for one. */
   onCall(): void;
-  /** Called in the member's process if a call avoided the `outcome` that etcd would give it. */
+  /**
+   * Called in the member's process if a call avoided an error or delay that etcd would have caused.
+   * `outcome` describes what etcd would have done.
+   */
   onDeviation(rpc: string, outcome: string): void;
 }
 

@@ -145,7 +145,8 @@ function checked(rows: DurableRows, damages: Damages, report: Report): CheckedRo
       return value && { bytes: value.length };
     },
     write(batch) {
-      // Clear a row's damage when the engine iterates the batch, which makes the write durable.
+      // Overwriting a row repairs it, but only once the write is durable. The engine iterates the
+      // batch at that point, so this generator clears the damage then.
       function* healing(): Generator<RowWrite> {
         for (const row of batch) {
           damages.delete(row.key);

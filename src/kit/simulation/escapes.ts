@@ -8,7 +8,10 @@ import { syncBuiltinESMExports } from 'node:module';
 import { hostProcess } from '../../base/host.ts';
 import type { Stop } from '../../base/ports.ts';
 
-/** The error for a run that depends on something unsimulated. A trap's stack shows the call. */
+/**
+ * The error for a seed that depends on real time, randomness or I/O. If the offending call was
+ * intercepted, the stack shows it.
+ */
 export class Escape extends Error {
   override readonly name = 'Escape';
 }
@@ -49,7 +52,8 @@ export function trapGlobals(report: Report): Stop {
   trap(process, 'process.hrtime', USE_NOW);
   trap(process, 'process.uptime', USE_NOW);
 
-  // `Date` is proxied, not patched: test runners keep the original to timestamp console output.
+  // Replace the global `Date` with a proxy instead of patching `Date.now`. Test runners keep the
+  // original `Date` to timestamp console output, and those calls must not be reported.
   const date = new Proxy(Date, {
     apply(real) {
       used('Date()', USE_NOW);
@@ -107,8 +111,8 @@ export const CONSOLE_METHODS: readonly string[] = [
 ];
 
 /**
- * Reports timers and I/O however they were imported. This slows every promise, so it is only used
- * in replays.
+ * Reports real timers and I/O through an async hook, which sees them no matter how their functions
+ * were imported. The hook slows every promise, so it is used only when a seed is replayed.
  */
 export function trapResources(report: Report, simulatesGlobals: boolean): Stop {
   const forTimers = simulatesGlobals ? USE_LATE : USE_SLEEP;
@@ -123,7 +127,10 @@ export function trapResources(report: Report, simulatesGlobals: boolean): Stop {
   return () => void hook.disable();
 }
 
-/** A cheap substitute for `trapResources`: on release, calls `onGrowth` if timers were added. */
+/**
+ * Detects real timers more cheaply than `trapResources`. The returned function calls `onGrowth` if
+ * more timers are active than when this function was called.
+ */
 export function trapTimerCount(onGrowth: () => void): Stop {
   const count = (): number =>
     hostProcess.getActiveResourcesInfo().filter((type) => type === 'Timeout').length;

@@ -25,7 +25,7 @@ interface Pool {
   readonly authenticator: { getCredentialsFromHost: LogIn };
   /** The pool's constructor calls this before it reads `options`, so a patch can change them. */
   buildAuthentication(): unknown;
-  /** Every call and stream begins here. */
+  /** etcd3 calls this method of its pool at the start of every call and stream. */
   withConnection(): unknown;
 }
 

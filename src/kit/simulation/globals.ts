@@ -137,7 +137,8 @@ function routeClocks(): void {
     return [Math.floor(since / 1e9), since % 1e9];
   });
 
-  // `Date` is proxied, not patched: test runners keep the original to timestamp console output.
+  // Replace the global `Date` with a proxy instead of patching `Date.now`. Test runners keep the
+  // original `Date` to timestamp console output, and must get the real time.
   const RealDate = Date;
   const realNow = RealDate.now;
   const now = (): number => {

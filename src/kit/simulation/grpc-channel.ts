@@ -42,7 +42,10 @@ export function channelOptionsOf(options: Readonly<Record<string, unknown>>): Ch
   };
 }
 
-/** As in grpc-js, channels share a connection, and closing one does not cancel its open calls. */
+/**
+ * Creates a grpc-js channel over a simulated connection. As in grpc-js, channels share their
+ * connection, and closing a channel does not cancel its open calls.
+ */
 export function grpcChannel(target: string, connection: Channel, proc: SimProcess): object {
   let isClosed = false;
   return {
@@ -115,7 +118,8 @@ class Call {
     for (const cleanup of this.#cleanups) cleanup();
     const { proc } = this.#parts;
     const unref = proc.ref();
-    // A call that fails before it is sent still takes time, or a retry loop would stop the clock.
+    // A call that fails before it is sent takes 1 ms. Otherwise a retry loop would run forever
+    // without simulated time advancing.
     proc.after(this.#sender === null ? 1 : 0, () => {
       unref();
       this.#report?.(code, details);

@@ -1,6 +1,7 @@
 /**
  * Injects faults and records them. Random faults and scheduled ones take the same path, so the
- * record of a run is a schedule that replays it. A fault is counted only once it has had an effect.
+ * record of a run is a schedule that replays it. The result of `simulate` counts a fault only if it
+ * actually delayed, dropped or killed something.
  */
 
 import { must } from '../../base/assert.ts';
@@ -16,7 +17,7 @@ import type { Worker } from './worker.ts';
 
 const DURATION_MS = 5000;
 const LATENCY_MS = 250;
-/** How often a fault polls for its target while there is no leader or follower. */
+/** The retry interval for a fault whose target is `leader` or `follower` while there is none. */
 const POLL_MS = 10;
 /**
  * An offset added to each fault's time, so that it never coincides with a timer. The outcome of a
@@ -24,7 +25,7 @@ const POLL_MS = 10;
  */
 const OFFSET_MS = 0.000_37;
 
-/** The fault kinds that have an effect even with a duration of 0. */
+/** The fault kinds that act at the instant of injection, so a duration of 0 is not a no-op. */
 const INSTANT_KINDS = ['member-crash', 'worker-crash', 'connection-reset', 'compaction'];
 
 /** A point in a worker's call that can trigger a fault: sending a write, or any `Progress`. */
@@ -36,14 +37,17 @@ export class Injector {
   readonly durationMs: number;
   /** The faults injected so far, in order. */
   readonly injected: Fault[] = [];
-  /** The injected faults that have had an effect. */
+  /** The injected faults that have actually delayed, dropped or killed something. */
   readonly effective = new Set<Fault>();
-  /** Called at each `Moment` of a call. A fault that this hook adds can trigger at that moment. */
+  /**
+   * Called when a worker sends a write, and as each call progresses. It runs before the waiting
+   * faults are checked, so a fault that it adds can trigger on the same message.
+   */
   onMoment: (worker: Worker, moment: Moment, rpc: string) => void = () => {};
   /** The number of delayed requests that have not completed yet. */
   lateRequests = 0;
   readonly #startMs: number;
-  /** Faults that wait for a request or a response. */
+  /** The scheduled faults that a worker's request or response has yet to trigger. */
   readonly #waiting = new Set<Fault>();
   #compacted = 1;
 
@@ -116,7 +120,7 @@ export class Injector {
       if (target !== worker.name || at > this.nowMs) continue;
       if (moment !== momentOf(fault) || rpc !== (on ?? after ?? rpc)) continue;
       this.#waiting.delete(fault);
-      // A request is delayed only once.
+      // Only one fault can delay a request. Any others keep waiting for later requests.
       if (moment === 'request') return [fault];
       due.push(fault);
     }
@@ -182,7 +186,8 @@ export class Injector {
       const { revision } = replica.view().store;
       if (revision <= this.#compacted || !this.cluster.isInjectingFaults) return;
       this.#compacted = revision;
-      // Log it as routine, or compactions would crowd other faults out of the short timeline.
+      // Mark the line as routine, or compactions would crowd other faults out of the timeline
+      // excerpt in a failure's message.
       leader.note(`fault: compaction up to revision ${revision}`, true);
       this.injected.push(fault);
       // The proposal fails without a quorum, which is harmless.
@@ -193,7 +198,7 @@ export class Injector {
   }
 }
 
-/** The moment of a call for which the fault waits, if any. */
+/** Returns the stage of a call that triggers the fault, or undefined if only its time does. */
 function momentOf({ kind, on, after }: Fault): Moment | undefined {
   if (kind === 'late-delivery') return 'request';
   if (on !== undefined) return 'response';

@@ -30,7 +30,10 @@ const STANDARD_OUTPUTS: readonly unknown[] = [1, 2];
 const { nextTick } = hostProcess;
 let slice: { readonly isSilent: boolean } | null = null;
 
-/** Enables inlining for one slice. With `isSilent`, writes to stdout and stderr are dropped. */
+/**
+ * Makes the patched thread pool functions run synchronously until the returned function is called.
+ * With `isSilent`, writes to stdout and stderr are dropped.
+ */
 export function inlineInSlice(isSilent: boolean): Stop {
   slice = { isSilent };
   return () => {
@@ -38,7 +41,10 @@ export function inlineInSlice(isSilent: boolean): Stop {
   };
 }
 
-/** Installs the patches. Outside a slice, the patched functions behave as usual. */
+/**
+ * Patches Node's thread pool functions to run synchronously while `inlineInSlice` is active. At
+ * other times they behave as usual.
+ */
 export const prepareInlineWork: () => Stop = sharedPatches(() => {
   const zlib = hostProcess.getBuiltinModule('node:zlib');
   return [
@@ -61,7 +67,10 @@ export const prepareInlineWork: () => Stop = sharedPatches(() => {
   ];
 });
 
-/** Inlines `owner[name]`. With `passesData`, its callback also gets the data, as in `fs.write`. */
+/**
+ * Patches `owner[name]` to call its `Sync` variant during simulated events. With `passesData`, the
+ * callback also gets the written data, as in `fs.write`.
+ */
 function inline(owner: object, name: string, passesData = false): Stop {
   return intercept(owner, name, (args, callReal) => {
     const callback = args.at(-1);

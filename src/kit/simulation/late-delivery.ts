@@ -14,7 +14,10 @@ import { remoteCaller, type SentRequest } from './connection.ts';
 import { rpcName } from './schedule.ts';
 import type { Worker } from './worker.ts';
 
-/** Shorter than etcd's request timeout, so the caller can make more calls before the delivery. */
+/**
+ * The longest time until the caller of a delayed write gets its timeout error. It is shorter than
+ * etcd's request timeout, so that the caller can make more calls before the write is delivered.
+ */
 const TIMEOUT_MS_MAX = 1000;
 /** The interval at which delivery is retried while all members are down. */
 const POLL_MS = 100;

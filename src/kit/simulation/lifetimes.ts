@@ -1,12 +1,12 @@
 /**
- * Tracks overlapping faults. Each fault expires independently of the others, and reports when it
- * has had an effect.
+ * Tracks overlapping faults. Each fault expires independently of the others, and has a callback
+ * that reports when it actually delays, drops or kills something.
  */
 
 import type { Timeline } from '../../platform/timeline.ts';
 import type { SimProcess } from './process.ts';
 
-/** Called when a fault has held, delayed, dropped or killed something. It may be called again. */
+/** Called each time that a fault has held, delayed, dropped or killed something. */
 export type OnEffect = () => void;
 
 /** Extends each fault slightly, so that rounding leaves no gap between back-to-back faults. */
@@ -23,7 +23,10 @@ export class Lifetimes<T> {
   readonly #apply: (values: readonly T[]) => void;
   readonly #active = new Set<Lifetime<T>>();
 
-  /** `apply` gets the values of all faults in force, whenever one starts or ends. */
+  /**
+   * Whenever a fault starts or ends, `apply` is called with the values of all active faults, such
+   * as their latencies.
+   */
   constructor(timeline: Timeline, apply: (values: readonly T[]) => void = () => {}) {
     this.#timeline = timeline;
     this.#apply = apply;
@@ -42,7 +45,10 @@ export class Lifetimes<T> {
     });
   }
 
-  /** Calls `onEffect` of each active fault, or only of those whose value satisfies `isCause`. */
+  /**
+   * Reports that the active faults have delayed, dropped or killed something, by calling their
+   * `onEffect`. If `isCause` is given, it selects the responsible faults by their value.
+   */
   reportEffect(isCause?: (value: T) => boolean): void {
     if (this.#active.size === 0) return;
     for (const { value, onEffect } of this.#active) if (isCause?.(value) ?? true) onEffect();
@@ -94,7 +100,7 @@ export class Pauses {
     for (const { how, untilMs } of freezes) if (how === 'block') proc.blockUntil(untilMs);
     if (freezes.some(({ how }) => how === 'pause')) proc.pause();
     else proc.resume();
-    // A pause also has an effect if it further delays events queued during an earlier pause.
+    // Events still queued from an earlier pause are now delayed by the active ones, so report that.
     if (proc.hasBacklog) this.#freezes.reportEffect();
   }
 }

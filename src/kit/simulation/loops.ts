@@ -15,9 +15,12 @@ import { Connection } from '../../client/transport/connection.ts';
 import { Watcher } from '../../client/watch/watch.ts';
 import type { Timeline } from '../../platform/timeline.ts';
 
-/** The maximum sequential calls in one event. Calls that start concurrently count as one. */
+/**
+ * The number of sequential calls within one simulated event at which a worker counts as looping
+ * forever. Calls that start concurrently count as one.
+ */
 const CALLS_MAX = 50_000;
-/** The maximum number of clock reads in one event. */
+/** Above this many clock reads within one simulated event, a worker counts as busy-waiting. */
 const CLOCK_READS_MAX = 5_000_000;
 
 interface Counter {
@@ -28,7 +31,7 @@ interface Counter {
   clockReads: number;
 }
 
-/** The current slice's counter, or null outside a slice. */
+/** Counts calls and clock reads while a batch of simulated events runs. Null between batches. */
 let active: Counter | null = null;
 let isRoundCounted = false;
 let isClientGuarded = false;
@@ -92,7 +95,10 @@ function counterOfEvent(): Counter | null {
   return active;
 }
 
-/** Guards every public method, because a call with bad arguments never reaches the connection. */
+/**
+ * Wraps every public client method to count its calls. Counting only at the connection would miss a
+ * loop of calls with bad arguments, which fail before they get there.
+ */
 function guardClient(): void {
   isClientGuarded = true;
   for (const { prototype } of [EtcdClient, Namespace, Txn, Lease, Hold, Watcher, Connection]) {

@@ -23,11 +23,11 @@ export class MachineFaults {
   readonly #latencies: Lifetimes<number>;
   readonly #errorRates: Lifetimes<number>;
   #failedSyncs: OnEffect[] = [];
-  /** The injected crashes whose process has not exited yet. The last one counts as the cause. */
+  /** The crashes injected into the current process. The last one counts as its exit's cause. */
   #crashes: Crash[] = [];
   /** Callbacks for the next boot. They arm the crashes injected while the machine was down. */
   #onBoot: (() => void)[] = [];
-  /** The crashes that keep the machine down, even if something else would restart it. */
+  /** The downtimes of injected crashes. `restart` does not boot the machine until all are over. */
   #holds: { readonly untilMs: number; readonly onEffect: OnEffect }[] = [];
   #restartsAtMs = 0;
 
@@ -94,11 +94,14 @@ export class MachineFaults {
     this.#failedSyncs.push(onEffect);
   }
 
-  /** Schedules the restart after an exit. The downtime is the crash's, or else `otherwiseMs()`. */
+  /**
+   * Schedules the restart after the process has exited. The downtime is that of the injected crash
+   * that caused the exit, or `otherwiseMs()` if no crash specifies one.
+   */
   wentDown(otherwiseMs: () => number): void {
     const crashes = this.#crashes.splice(0).reverse();
     if (crashes.length === 0) {
-      // No crash was injected, so the exit counts as an effect of any disk errors.
+      // No crash was injected, so attribute the exit to the injected disk errors, if any.
       this.#errorRates.reportEffect();
       for (const onEffect of this.#failedSyncs.splice(0)) onEffect();
     }
@@ -155,8 +158,8 @@ export class MachineFaults {
     const { proc, disk } = this.#machine;
     if (proc === null) return;
     this.#pauses.attach(proc);
-    // A member waits only on disk I/O, including snapshots, so any wait means that the active disk
-    // stalls and latencies have had an effect.
+    // A member sleeps or blocks only for disk I/O, including snapshots. So whenever it does, report
+    // that the active disk stalls and slowdowns have delayed it.
     proc.onWait = () => {
       this.#stalls.reportEffect();
       this.#latencies.reportEffect((latencyMs) => latencyMs === disk.latencyMs);

@@ -37,7 +37,7 @@ export interface Monitor {
   ended(id: MemberId): void;
   /** Called for each line that a member logs at error level. */
   logged(machine: Machine, text: string): void;
-  /** Called for each warning, with its advice. */
+  /** Called for each warning that a member logs. `text` includes the advice logged with it. */
   warned?(machine: Machine, text: string): void;
 }
 
@@ -46,16 +46,19 @@ export interface Environment extends Wiring {
   readonly log: Log;
   readonly observation: Observation;
   readonly monitor: Monitor | null;
-  /** Whether leases survive a member's stall. They do in the server program, but not in the kit. */
+  /**
+   * Whether time for which a member is paused or blocked is left out of its leases' TTLs. It is in
+   * the server program, but not in the kit.
+   */
   readonly toleratesStalls: boolean;
-  /** Whether a dead leader is replaced early, as in the server program. */
+  /** Whether a dead leader is replaced before the election timeout, as in the server program. */
   readonly failsOverFast: boolean;
   /** Whether initial members skip the "already bootstrapped" check. */
   readonly bootstrapsTogether: boolean;
   timerLateMs(): number;
   /** Whether an injected fault explains why a member refuses to run, or refuses a message. */
   explains(machine: Machine, problem: string): boolean;
-  /** Fails the run. */
+  /** Fails the simulation of this seed with `error`. */
   failed(error: unknown): void;
   onElected(machine: Machine): void;
   wentDown(machine: Machine): void;
@@ -163,8 +166,8 @@ export class Machine {
   }
 
   /**
-   * Kills the process or cuts the power during disk I/O, after `operations` more operations. A torn
-   * write is a power loss between a write and its sync, and counts only syncs as operations.
+   * Kills the process or cuts the power during disk I/O, after `operations` more operations. With
+   * `torn write`, only syncs are counted, so the power fails between a write and its sync.
    */
   interruptAfter(operations: number, how: 'kill' | 'power loss' | 'torn write'): void {
     const proc = this.#proc;
@@ -351,7 +354,7 @@ export class Machine {
       rowsFlushed: () => trace.count('flushes'),
       messageRefused: (message, reason) => {
         const { type } = message;
-        // A snapshot that a repair asked for may arrive after the repair.
+        // Refusing this snapshot is not a bug: a repair requested it, and may have finished since.
         if (type === 'snap' && message.term === REQUEST_TERM) return;
         if (this.#env.explains(this, reason)) return;
         throw new Error(`a member has refused ${type}: ${reason}`);

@@ -10,7 +10,7 @@ import type { LinkFault, Quality } from './network.ts';
 
 type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: Machine) => void];
 
-/** The variants that have no effect if the target is down for their whole duration. */
+/** The fault variants that need a running process, and do nothing while their target is down. */
 const PROCESS_VARIANTS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
 
 export class MemberFaults {
@@ -181,7 +181,7 @@ export class MemberFaults {
     const ms = this.#partitionMs();
     const others = this.#cluster.machines.filter((other) => other !== machine);
     const chosen = others.filter(() => all || this.#random.below(2) !== 0);
-    // A scheduled fault must have an effect, so cut all links if none was chosen.
+    // A scheduled fault must not be a no-op, so cut all links if the random choice picked none.
     for (const other of chosen.length === 0 && this.#ms !== undefined ? others : chosen) {
       if (inwards) this.#change(other, machine, { isCut: true }, ms);
       else this.#change(machine, other, { isCut: true }, ms);
@@ -253,7 +253,8 @@ export class MemberFaults {
     const faults = this.#cluster.faultsOf(machine);
     faults.failNextSync(this.#onEffect);
     this.#cluster.timeline.after(100 + this.#random.below(2000), () => {
-      // No `onEffect` is passed, because the fault counts only if an fsync actually failed.
+      // The power loss gets no `onEffect` callback: the result must count this fault only if an
+      // fsync actually failed.
       if (this.#cluster.isInjectingFaults) faults.crash(() => machine.losePower(), this.#ms);
     });
   }

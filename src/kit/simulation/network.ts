@@ -19,8 +19,9 @@ import type { Trace } from './trace.ts';
 
 /** The loss, duplication and delay of a link. Higher values are worse in every field. */
 export interface Quality {
-  /** How many messages per 1000 are lost. The next field is how many are duplicated. */
+  /** How many messages per 1000 are lost. */
   lost: number;
+  /** How many messages per 1000 are duplicated. */
   repeated: number;
   delayMs: number;
   /** The maximum random delay added to `delayMs` for each message. It causes reordering. */
@@ -64,19 +65,21 @@ export class Link implements Quality {
     });
   }
 
-  /** Applies a fault for `ms`. While faults overlap, the worst value of each quality holds. */
+  /** Applies a fault for `ms`. While faults overlap, each `Quality` field takes its worst value. */
   change(how: LinkFault, ms: number, onEffect?: OnEffect): void {
     if ('isCut' in how) this.#cuts.add(null, ms, onEffect);
     else this.#slowdowns.add(how, ms, onEffect);
   }
 
-  /** Whether a cut stops the message being sent. If so, the cut counts as having had an effect. */
+  /**
+   * Whether the link is cut. If so, reports to the faults that cut it that they stopped traffic.
+   */
   stops(): boolean {
     if (this.isCut) this.#cuts.reportEffect();
     return this.isCut;
   }
 
-  /** Records that a message crosses the link, so the faults that degrade it have had an effect. */
+  /** Reports to the faults that make the link slow or lossy that a message was exposed to them. */
   carries(): void {
     if (!this.isCut) this.#slowdowns.reportEffect(this.#isInForce);
   }
@@ -102,7 +105,10 @@ export class Network {
   onVote: (machine: number) => void = () => {};
   /** The chance per 1000 that a snapshot stream breaks at each chunk. */
   streamBreaksPer1000 = 0;
-  /** Whether a member supports term-bound proposals. If not, it forwards them as etcd does. */
+  /**
+   * Whether a member supports forwarded proposals that the leader appends only in a given term. If
+   * not, it forwards proposals without a term, as etcd does.
+   */
   checksProposalTerms: (id: MemberId) => boolean = () => true;
   /** The extra delay of the next forwarded proposal, as when its stream is stuck. */
   proposalDelayMs: () => number = () => 0;
@@ -112,7 +118,7 @@ export class Network {
   isSilent = false;
   /** Whether the member on machine `from` finds its connections to member `to` refused. */
   isRefused: (from: number, to: MemberId) => boolean = () => false;
-  /** Whether members send through the `Pacer`, as they do in production. */
+  /** Whether non-urgent Raft messages are delayed and merged by the `Pacer`, as in production. */
   isPaced = false;
 
   constructor(timeline: Timeline, random: Random, trace: Trace) {
@@ -135,13 +141,13 @@ export class Network {
     return link;
   }
 
-  /** Changes both directions between two addresses for `ms`. */
+  /** Applies the fault `how` for `ms` to both directions of the link between two addresses. */
   change(one: number, other: number, how: LinkFault, ms: number, onEffect?: OnEffect): void {
     this.link(one, other).change(how, ms, onEffect);
     this.link(other, one).change(how, ms, onEffect);
   }
 
-  /** Lets snapshot streams break for `ms`. */
+  /** Makes snapshot transfers break at random for the next `ms` milliseconds. */
   breakStreams(ms: number): void {
     this.#streamFaults.add(null, ms);
   }
@@ -329,7 +335,10 @@ export class SimPeers implements Peers {
     }
   }
 
-  /** Reports a heartbeat as misaddressed to the member that now has the receiver's peer URL. */
+  /**
+   * If another member now listens at the peer URL of a heartbeat's intended receiver, notifies that
+   * member that it got a misaddressed message.
+   */
   #misdeliver(message: Message): void {
     if (message.type !== 'heartbeat') return;
     const other = this.#network.listenerAt(this.#urls.get(message.to));

@@ -56,14 +56,17 @@ export interface SimulationOptions<State = undefined> {
   /** The number of cluster members, from 1 to 9; 3 by default. */
   readonly members?: number | undefined;
   /**
-   * With `'3.7'`, workers meet the errors and waits of etcd 3.7 that this server otherwise spares
-   * them, such as `leader changed`. Use it for code that will run against etcd. The default is
-   * `'etcd-node'`, with one warning when a call is spared; giving that value silences the warning.
+   * With `'3.7'`, workers get the errors and delays of etcd 3.7 that this server otherwise avoids,
+   * such as `leader changed`. Use it for code that will run against etcd. The default is
+   * `'etcd-node'`. If the option is omitted, the first avoided error or delay causes a warning.
    */
   readonly behaveAs?: '3.7' | 'etcd-node' | undefined;
   /** Simulated time during which faults are injected; `'30s'` by default. */
   readonly duration?: string | number | undefined;
-  /** Simulated time limit of `setup`, `check` and workers after `duration`; `'2m'` by default. */
+  /**
+   * The simulated time that `setup` and `check` may each take, and that workers have to return once
+   * `duration` is over; `'2m'` by default.
+   */
   readonly timeout?: string | number | undefined;
   /**
    * Kinds to inject at random, and faults to inject at given times. `'all'` is every kind except

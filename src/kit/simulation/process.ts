@@ -49,7 +49,7 @@ export class SimProcess {
     return this.#isPaused;
   }
 
-  /** Whether events wait for the end of a pause. */
+  /** Whether any events are queued because the process was paused when they arrived. */
   get hasBacklog(): boolean {
     return this.#backlog.length > 0;
   }
@@ -93,7 +93,7 @@ export class SimProcess {
     this.#timeline.after(ms + this.lagMs, () => this.run(fn));
   }
 
-  /** Never resolves if the process exits first. */
+  /** Resolves after `ms` of simulated time, or never if the process exits first. */
   sleep(ms: number): Promise<void> {
     this.onWait();
     return new Promise((resolve) => this.after(ms, resolve));

@@ -31,11 +31,14 @@ const ARMED_MS_MAX = 8000;
 const WRITES_MAX = 4;
 /** The maximum time between a recorded fault's `at` and the message that triggers the fault. */
 const LEAD_MS_MAX = 100;
-/** The number of messages per RPC, right after a fault, that count as the worker's recovery. */
+/** After a fault, this many first messages of each RPC count as part of the worker's recovery. */
 const RECOVERY_MESSAGES = 2;
-/** A call that fails within this time of the last fault or failure belongs to the same recovery. */
+/** How long a worker counts as recovering after a fault ends or a call fails. */
 const RECOVERY_MS = 2000;
-/** A member restarts, catches up and rejoins within these times. */
+/**
+ * Roughly how long a member takes to restart, to catch up and to rejoin. A fault that is meant to
+ * hit a member's recovery is injected within one of these times.
+ */
 const MEMBER_RECOVERY_MS = [20, 300, 2000];
 
 export function startRandomFaults(
@@ -87,7 +90,8 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
     const at = Math.ceil(fromMs) + random.below(oneOf(random, MEMBER_RECOVERY_MS));
     injector.at(at, () => strike(at));
   };
-  // An election after a fault is also a recovery, so the next fault may be timed to hit it.
+  // Sometimes inject another fault just after the first election that follows a fault, while the
+  // cluster is still recovering.
   cluster.onElected = () => {
     if (hasStruck) strikeDuringRecovery(injector.nowMs);
     hasStruck = false;
@@ -96,7 +100,10 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
   repeat(injector, random, oneOf(random, [4000, 15_000, 30_000, 60_000]), strike);
 }
 
-/** Injects compactions often, since they affect only a worker that another fault has delayed. */
+/**
+ * Injects compactions at random times. They are frequent, because one matters only if another fault
+ * has left a worker behind the compacted revision.
+ */
 function startCompactions(injector: Injector, random: Random): void {
   repeat(injector, random, oneOf(random, [1000, 4000, 15_000]), (at) => {
     if (injector.cluster.leader !== undefined) injector.inject({ at, kind: 'compaction' });
@@ -122,9 +129,12 @@ class WorkerFaults {
   readonly #worker: Worker;
   readonly #random: Random;
   readonly #kinds: readonly SimulationFault[];
-  /** When each moment of each RPC last occurred. */
+  /** When each RPC last reached each stage (`Moment`), keyed by text such as `response Txn`. */
   readonly #lastMs = new Map<string, number>();
-  /** The next ordinary fault. It triggers after skipping `left` matching moments. */
+  /**
+   * The next fault, unless `#recovery` triggers first. The worker's calls pass the stage `moment`
+   * `left` more times before it triggers.
+   */
   #armed: (Aim & { left: number }) | undefined;
   /** The fault planned for the current recovery, with the number of messages seen for each RPC. */
   #recovery: (Aim & { readonly messages: Map<string, number> }) | undefined;
@@ -149,11 +159,12 @@ class WorkerFaults {
     const { nowMs } = this.#injector;
     const previousMs = this.#lastMs.get(`${moment} ${rpc}`) ?? -nowMs - 1;
     this.#lastMs.set(`${moment} ${rpc}`, nowMs);
-    // Skip a repeat of this moment and RPC at the same instant: no schedule could replay it.
+    // Of an RPC's messages at the same stage and instant, only the first may trigger a fault. A
+    // schedule identifies the message by its time, so a replay could not pick a later one.
     const kind = previousMs === nowMs ? undefined : this.#kindDue(moment, rpc);
     if (kind === undefined) return;
-    // Date the fault between this RPC's previous message and the current one, so that it still
-    // triggers on the current message when shrinking shifts the timing.
+    // Set the fault's `at` between this RPC's previous message and the current one. It then still
+    // triggers on the current message if a replay with fewer faults shifts the timing.
     const earlyMs = Math.floor(Math.max(0, nowMs - LEAD_MS_MAX, (previousMs + nowMs) / 2));
     const fault = this.#choose(kind, earlyMs > previousMs ? earlyMs : nowMs);
     this.#injector.add({ ...fault, ...(moment === 'arrival' ? { after: rpc } : { on: rpc }) });
@@ -181,7 +192,8 @@ class WorkerFaults {
     const random = this.#random;
     this.#recovery = undefined;
     if (random.below(2) === 0) return;
-    // The last kind is favoured, because recovery code most often fails when its fault recurs.
+    // Favour the kind of the previous fault, because recovery code most often fails when the same
+    // fault recurs.
     const kind = (random.below(2) === 0 && this.#latest?.kind) || oneOf(random, this.#kinds);
     const atResponse = oneOf(random, ['response', 'arrival', 'arrival'] as const);
     const moment = kind === 'late-delivery' ? 'request' : atResponse;
@@ -204,7 +216,7 @@ class WorkerFaults {
     });
   }
 
-  /** Chooses the details of a fault that strikes now, and plans what follows it. */
+  /** Chooses the details of a fault that is injected now, and schedules the choice of the next. */
   #choose(kind: SimulationFault, at: number): Fault {
     const injector = this.#injector;
     const random = this.#random;

@@ -34,16 +34,16 @@ const LINGER_MS = 2000;
 export interface Outcome {
   readonly trace: Trace;
   readonly simulatedMs: number;
-  /** Null if the seed passed. */
+  /** The error that failed the seed, or null if the seed passed. */
   readonly failure: Error | null;
   readonly injected: readonly Fault[];
-  /** The injected faults that had an effect. */
+  /** The injected faults that actually delayed, dropped or killed something. */
   readonly effective: ReadonlySet<Fault>;
   /** Whether any worker made a call while faults could strike. */
   readonly hasCalls: boolean;
   /** A call that avoided an error or wait that it would have met on etcd, if there was one. */
   readonly deviation: Deviation | undefined;
-  /** Whether real timers were started during the run. A replay then finds their source. */
+  /** Whether real timers were started. If so, the seed is replayed to find the code responsible. */
   readonly isSuspect: boolean;
 }
 
@@ -76,7 +76,7 @@ export class Run<State> {
       initialMembers: plan.members,
       machines: plan.members,
       settings: {
-        // In some seeds a lagging member soon needs a snapshot.
+        // Some seeds keep only a short Raft log, so that a lagging member soon needs a snapshot.
         ...oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
         extBehaveAs: plan.behaveAs ?? 'etcd-node',
         extOrderSeed: seed,
@@ -230,7 +230,8 @@ export class Run<State> {
     try {
       return timeline.runNext(endMs);
     } catch (error) {
-      // If no event ran, the timeline threw because time is stuck. Blame the previous event.
+      // If no event ran, the timeline threw because simulated time has stopped advancing. Attribute
+      // that to the worker that ran the previous event.
       if (timeline.step === step) this.#actor = previous;
       this.#blame(timeline.step === step ? undefined : 'an uncaught exception', error);
       return false;
@@ -243,8 +244,9 @@ export class Run<State> {
   }
 
   /**
-   * Installs a slice's traps. `scheduled` is the timeline's event count after the last slice: if it
-   * has changed, code ran outside the simulation.
+   * Installs the patches that detect errors and nondeterminism during one batch of events.
+   * `scheduled` is how many events had been scheduled when the previous batch ended. If that number
+   * has changed, a worker ran between the batches, outside the simulation.
    */
   #setTraps(scheduled: number): Stop[] {
     const cluster = this.#cluster;

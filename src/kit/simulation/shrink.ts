@@ -9,7 +9,7 @@ export interface Shrunk {
   readonly faults: readonly Fault[];
   /** The number of faults before shrinking. */
   readonly before: number;
-  /** False if the search ended early. */
+  /** Whether every remaining fault is needed. False if the search was aborted or hit `RUNS_MAX`. */
   readonly isMinimal: boolean;
 }
 

@@ -16,10 +16,11 @@ import { type Fault, faultText, type ScheduledFault } from './schedule.ts';
 import { type Shrunk, shrink } from './shrink.ts';
 
 const LINES_SHOWN = 25;
-/** The number of final lines in which the short timeline also shows routine events, like calls. */
+/** A failure's message shows routine events, such as calls, only in this many final lines. */
 const LAST_LINES = 6;
-/** How many seeds without calls the result lists, and how many of them the warning names. */
+/** The maximum length of `seedsWithoutCalls`, the seeds in which no worker made a call. */
 const SEEDS_LISTED_MAX = 1000;
+/** The maximum number of seeds that the warning about `seedsWithoutCalls` names. */
 const SEEDS_NAMED_MAX = 10;
 
 /** The result of a simulation in which every seed passed. */
@@ -28,9 +29,15 @@ export interface SimulationResult {
   readonly seeds: number;
   /** Simulated time, over all seeds. */
   readonly simulatedMs: number;
-  /** How many faults of each enabled kind had an effect. Zero means that it was not tested. */
+  /**
+   * How many faults of each enabled kind had an effect, such as delaying a message or killing a
+   * process. Zero means that the kind was not tested.
+   */
   readonly faults: Readonly<Partial<Record<SimulationFault, number>>>;
-  /** The scheduled faults that were injected, but had no effect in any seed. Each is a warning. */
+  /**
+   * The scheduled faults that were injected, but delayed, dropped or killed nothing in any seed.
+   * Each causes a warning.
+   */
   readonly faultsWithoutEffect: readonly ScheduledFault[];
   /**
    * The seeds in which no worker made a call before the faults were healed; at most the first
@@ -52,7 +59,10 @@ export class SimulationError extends Error {
   readonly isNondeterministic: boolean;
   /** Faults, elections, calls and `log` lines; at least the last 4 000. */
   readonly timeline: readonly string[];
-  /** The fewest faults found to fail this seed, for the option `faults`. Null if not shrunk. */
+  /**
+   * The smallest set of faults found that still fails this seed. Pass it as the option `faults` to
+   * reproduce the failure. Null if the faults were not reduced; see the option `shrink`.
+   */
   readonly schedule: readonly ScheduledFault[] | null;
 
   constructor(
@@ -195,7 +205,8 @@ async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome>
   if (seed !== plan.seed && outcome.failure === null && !outcome.isSuspect) return outcome;
   const replay = new Run(plan, seed, 'replay');
   const failure = failureOf(outcome, await replay.play(), plan);
-  // A worker that did not return may still be resumed by a real timer or I/O.
+  // Keep refusing real network calls after a failure, because a real timer or I/O may still resume
+  // a worker that did not return.
   if (failure !== null) for (const run of [first, replay]) keepConfined(run.confinement);
   plan.signal?.throwIfAborted();
   if (failure === null) return outcome;

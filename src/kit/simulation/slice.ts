@@ -11,7 +11,10 @@ import { systemClock } from '../../platform/clock.ts';
 /** The maximum number of simulated events per iteration of the real event loop. */
 const SLICE_EVENTS = 500;
 
-/** Calls `step` with the traps installed, until it returns false or the slice is full. */
+/**
+ * Calls `step` until it returns false, at most `SLICE_EVENTS` times. The patches that `setTraps`
+ * installs are undone after the last call.
+ */
 export function runSlice(setTraps: () => readonly Stop[], step: () => boolean): Promise<void> {
   return new Promise((resolve) => {
     let traps: readonly Stop[] = [];

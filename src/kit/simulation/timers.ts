@@ -5,7 +5,7 @@ import { inspect } from 'node:util';
 import type { Stop } from '../../base/ports.ts';
 import type { SimProcess } from './process.ts';
 
-/** As in Node, a longer timer fires after 1 ms. */
+/** The longest timer delay. As in Node, a timer with a longer one fires after 1 ms. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 /** The delay of `setImmediate`. It is not zero, so that a polling loop lets time pass. */
 const IMMEDIATE_MS = 0.1;
@@ -113,7 +113,10 @@ export class Timer {
   readonly #ms: number;
   readonly #kind: TimerKind;
   readonly #run: () => void;
-  /** The only scheduled event that may fire this timer, or null if the timer is not pending. */
+  /**
+   * The callback that will fire this timer, or null if the timer is not pending. Callbacks that
+   * were scheduled before the last `refresh` or `close` differ from it, and do nothing.
+   */
   #pending: (() => void) | null = null;
   #release: Stop | undefined;
   #hasRef = true;

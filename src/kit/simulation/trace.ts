@@ -12,7 +12,7 @@ interface Note {
   readonly atMs: number;
   readonly text: string;
   readonly detail: Detail | undefined;
-  /** Routine events are left out of the short timeline. */
+  /** Whether the event is routine, like a call. A failure's message shows only the last few. */
   readonly isRoutine: boolean;
 }
 

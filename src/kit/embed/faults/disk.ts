@@ -37,7 +37,7 @@ export class DiskFaults {
     this.#clock = clock;
   }
 
-  /** Replaces the previous fault. */
+  /** Validates and injects a disk fault, which replaces any previous one. */
   set(fault: DiskFault): Fault {
     checkFields('disturbDisk()', fault, { delay: null, error: Object.keys(TEXTS) });
     const rule = { delayMs: delayOf(fault.delay ?? 0), error: fault.error };
@@ -49,7 +49,7 @@ export class DiskFaults {
     this.#faults.clear();
   }
 
-  /** Wraps `disk` to inject these faults. */
+  /** Wraps `disk`, so that the active fault delays or fails its operations. */
   readonly over = (disk: Disk): Disk => ({
     makeDir: (path) => disk.makeDir(path),
     list: (path) => disk.list(path),

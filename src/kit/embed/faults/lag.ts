@@ -17,7 +17,10 @@ export function lagging(peers: Peers, orderPolicy: OrderPolicy | undefined): Pee
   const lane = new Lane(orderPolicy, 'peer');
   /** Delivers the commit notice that is late, if there is one. */
   let late: (() => void) | null = null;
-  /** Commits of membership changes are not delayed: a new member contacts its peers at once. */
+  /**
+   * Whether the latest entries included a membership change. Its commit notice is not delayed,
+   * because a new member contacts its peers at once, and they must know of it by then.
+   */
   let isChangingMembers = false;
   const release = (): void => {
     if (late !== null) lane.add(late, false);

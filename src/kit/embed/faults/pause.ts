@@ -7,7 +7,7 @@ import { type Clock, type Stop, workClock } from '../../../base/ports.ts';
 import { type Caller, keepingWrites } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
-/** Above this many held bytes, further requests are refused. */
+/** The maximum total size of the requests queued during a pause. Further ones are refused. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 1024;
 
@@ -72,14 +72,15 @@ export class Pause {
     if (this.#isPaused) socket.cork();
   }
 
-  /** Holds requests in front of `gate`, and reports each held unary call to `onHeld`. */
+  /** Wraps `gate` so that requests wait during a pause. `onHeld` gets each waiting unary call. */
   gate(gate: RpcGate, onHeld?: (caller: Caller) => void): RpcGate {
     return {
       ...gate,
       unary: (method, request, caller) => {
         if (!this.#isPaused) return gate.unary(method, request, caller);
         const kept = this.#keep(request);
-        // A process that resumes may execute a request before it notices that the client has left.
+        // Execute a write even if its client cancels during the pause. A real process that resumes
+        // may do so too, before it notices that the client has left.
         const late = keepingWrites(caller);
         onHeld?.(late);
         const resumed = new Promise<void>((resolve) => this.run(resolve));

@@ -21,12 +21,15 @@ import type { DelayClock, Time } from '../time/time.ts';
 import type { Pause } from './pause.ts';
 
 export interface PeerRule {
-  /** Whether the rule applies between two member names. Null is a separately started member. */
+  /**
+   * Whether the rule applies to traffic between the members named `from` and `to`. Null stands for
+   * a member that was started outside this group.
+   */
   covers(from: string | null, to: string | null): boolean;
   /** The fraction of messages to drop, from 0 to 1. */
   readonly loss: number;
   readonly delayMs: number;
-  /** The member whose clients are cut off as well. */
+  /** The name of a member that this rule cuts off from its clients as well as from its peers. */
   readonly clientsOf?: string | undefined;
 }
 
@@ -61,7 +64,7 @@ export class PeerNetwork {
    * `Stop` function is called.
    */
   readonly #inFlight = new Map<string, Stop>();
-  /** Each replica's last response to `/version`, which depends only on what it has applied. */
+  /** Caches each replica's response to `/version`, which is valid until it applies more entries. */
   readonly #versions = new WeakMap<object, { applied: Index; response: PeerResponse }>();
   /** Set once a member has advertised a URL that is not its listener's, such as a proxy's. */
   #isRerouted = false;
@@ -80,11 +83,11 @@ export class PeerNetwork {
     return a === b || !(this.faults.has(cuts(a, b)) || this.faults.has(cuts(b, a)));
   }
 
-  /** Wraps the Raft transport of `self` to inject these faults. */
+  /** Wraps the Raft transport of `self`, so that the rules in `faults` apply to its traffic. */
   peers(self: NetworkNode, inner: Peers): Peers {
     const isCut = (from: MemberId): boolean =>
       this.faults.hit(cuts(this.#node(from), self)).length > 0;
-    // The last append to each separately started member, kept for resending. Such a member refuses
+    // The last append to each member outside this group, kept for resending. Such a member refuses
     // appends while it joins, and manual time sends no heartbeat that would make the leader retry.
     const appends = new Map<MemberId, { readonly message: Message; left: number; stop?: Stop }>();
     const resendTo = (id: MemberId): void => {
@@ -124,7 +127,8 @@ export class PeerNetwork {
             events.unreachable(id);
             resendTo(id);
           },
-          // This check ignores injected faults, which drop messages but leave connections open.
+          // A connection that is known to work needs no heartbeats. Injected faults do not matter
+          // here, because they drop messages but leave connections open.
           isLinkSound: (id) => this.#isDirect(self) && this.#isDirect(this.#node(id)),
         }),
       send: (messages) =>
@@ -163,8 +167,9 @@ export class PeerNetwork {
   }
 
   /**
-   * Returns a hook that injects these faults into the peer HTTP requests of `self`. A client's call
-   * that is forwarded to a silent leader hangs, as on a real network. Other requests fail at once.
+   * Returns a hook that applies `faults` to the peer HTTP requests of `self`. If the receiver is
+   * cut off or paused, a forwarded client call hangs, as on a real network, and any other request
+   * fails at once.
    */
   requests(self: NetworkNode): AroundRequest {
     const travel = async (from: End, to: End, signal?: AbortSignal): Promise<void> => {

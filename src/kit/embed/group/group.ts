@@ -60,7 +60,7 @@ export class Group {
   readonly connectOptions: ConnectOptions;
   readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
   readonly clients: Clients = new Clients();
-  /** Open links, each with the current URLs that it should lead to. */
+  /** The open links, each with a function that returns the member URLs that it should proxy. */
   readonly #links = new Map<Link, () => readonly string[]>();
   readonly #operations = new Exclusive();
   readonly idleLeases: IdleLeases = new IdleLeases(
@@ -128,7 +128,8 @@ export class Group {
     const { seed, connectOptions } = this.plan.kit;
     warnOfIgnoredOptions({ ...this.plan, isCluster: this.isCluster });
     try {
-      // Clients are created on first use, but bad options should fail the start.
+      // Clients are created on first use, so create a throwaway one now. Invalid `connectOptions`
+      // then fail the start instead of the first call.
       if (connectOptions !== undefined) await this.connect(['localhost']).close();
       if (seed !== undefined && this.#baseline === null) this.#seed = await readSeed(seed);
       await this.time.during(this.#boot());
@@ -180,17 +181,20 @@ export class Group {
     }
   }
 
-  /** Runs `work` after all earlier operations, and lets manual time pass as it needs. */
+  /** Runs `work` after all earlier operations. Manual time advances until `work` has settled. */
   exclusively<T>(work: () => Promise<T>): Promise<T> {
     return this.#whenUsable(this.#enqueue(() => this.time.during(work())));
   }
 
-  /** Like `exclusively`, but manual time passes only while `host` catches up. */
+  /**
+   * Runs `work` on the member of `host`, after all earlier operations and once that member has
+   * caught up. Manual time advances while the member catches up, but not during `work`.
+   */
   read<T>(host: Host, work: (member: Member) => Promise<T>): Promise<T> {
     return this.#enqueue(async () => work(await this.time.during(this.catchUp(host))));
   }
 
-  /** Like `read`, but chooses a member that has every acknowledged write. */
+  /** Runs `work`, after all earlier operations, on a member that has every acknowledged write. */
   readCurrent<T>(what: string, work: (member: Member) => Promise<T>): Promise<T> {
     return this.#enqueue(async () => work(await this.current(what)));
   }
@@ -202,8 +206,8 @@ export class Group {
   }
 
   /**
-   * Like `exclusively`, but skips the queue if no operation is pending, so that a test can stop
-   * several members at the same moment.
+   * Runs `work` outside the operation queue if that is empty, so that a test can stop several
+   * members at the same moment. Otherwise `work` waits for the earlier operations.
    */
   async promptly(work: () => Promise<void>): Promise<void> {
     if (this.#closed !== null) return this.#closed;
@@ -232,7 +236,10 @@ export class Group {
     await this.startHost(host);
   }
 
-  /** Starts `host`, which may complete a quorum, and awaits all members that can become ready. */
+  /**
+   * Starts `host`, and waits until every member that can reach a quorum is ready. Other members may
+   * have been waiting for `host` to complete their quorum.
+   */
   async startHost(host: Host): Promise<void> {
     // Repeating `forceNewCluster` would remove the members added since the first start.
     await host.start({ forceNewCluster: false });
@@ -270,7 +277,10 @@ export class Group {
     return member;
   }
 
-  /** Returns a member with every acknowledged write. Throws, naming `what`, without a quorum. */
+  /**
+   * Returns a member that has every acknowledged write. Without a quorum, throws an error that
+   * names the operation `what`.
+   */
   async current(what: string): Promise<Member> {
     // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
     const host =
@@ -381,7 +391,8 @@ export class Group {
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {
     const replica = leaderOf(this)?.running?.replica;
-    // Only an up-to-date leader can tell an expired lease from a grant that is not yet applied.
+    // A missing lease has either expired, or its grant is not applied yet. Only a leader that has
+    // applied an entry of its own term is sure to have applied every acknowledged grant.
     if (replica === undefined || replica.view().appliedTerm !== replica.term) return [];
     return ids.filter((id) => replica.view().lessor.get(id as LeaseId) === null);
   }
@@ -469,7 +480,8 @@ export class Group {
   /** Fails held calls and pending waits. Call it before `heal`, which would execute the calls. */
   #abortCalls(reason: string): void {
     this.calls.log.failWaiters(reason);
-    // Clients retry `UNAVAILABLE`, which would carry a held write into the store after a reset.
+    // Do not use `UNAVAILABLE`: clients would retry a held write, and it would then change the
+    // store after the reset.
     const error = new EtcdError(Code.FAILED_PRECONDITION, reason);
     for (const { name } of this.hosts) this.calls.stopped(name, error);
   }

@@ -43,7 +43,7 @@ export interface Surroundings {
   readonly calls: Interceptor;
   readonly logs: ServerLogs;
   readonly leases: LeaseHolders;
-  /** The link of the client at `address`, as seen by the member on `listenUrls`. */
+  /** Returns the link, if any, behind the connection from `address` to one of `listenUrls`. */
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
 
@@ -198,7 +198,7 @@ export class Host {
     this.settings = { ...this.settings, ...settings };
   }
 
-  /** Starts the member, without waiting for `ready`. The settings in `once` are not kept. */
+  /** Starts the member, without waiting for `ready`. `once` has settings for this start only. */
   start(once: Options = {}): Promise<void> {
     const run = must(this.#run, 'the host listens');
     return new Promise((resolve, reject) => {
@@ -235,7 +235,7 @@ export class Host {
     const { calls } = this.#around;
     calls.log.note('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
     const stopped = run.member?.close(ending) ?? run.opened.close();
-    // Only the caller sees a failure to stop, so that it does not prevent a later start.
+    // The next start awaits `#stopped`, so it must not reject. The caller still gets the error.
     this.#stopped = stopped.catch(() => undefined);
     calls.stopped(this.name, errors.stopped);
     this.pause.clear();

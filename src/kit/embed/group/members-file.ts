@@ -21,7 +21,7 @@ export function membersToStart(dataDir: string | undefined, size: number): Store
   if (dataDir === undefined) return fresh;
   if (!existsSync(join(dataDir, FILE))) {
     if (size === 1 || !existsSync(join(dataDir, 'm2', 'member'))) return fresh;
-    // On new ports the members would wait for each other forever.
+    // The members have stored each other's old ports, so on new ones they would never connect.
     throw new ValueError(
       `${dataDir} has no ${FILE} with the members' ports: ` +
         'recover one member with startEtcd({ dataDir, forceNewCluster: true }), ' +

@@ -55,7 +55,10 @@ export function isRejoining(
   );
 }
 
-/** Whether a connected majority supports `candidate`. Separately started voters count as up. */
+/**
+ * Whether a majority of voters is connected to `candidate` and satisfies `supports`. A voter that
+ * was started outside this group is assumed to be up and to support the candidate.
+ */
 function hasMajority(
   { hosts, network }: Topology,
   candidate: Host,

@@ -7,12 +7,16 @@ import type { CallRecord } from '../calls/record.ts';
 import type { Host, Surroundings } from './host.ts';
 import { hasQuorum } from './quorum.ts';
 
-/** The warning threshold for a call stuck in manual time. Test runners often time out at 5 s. */
+/**
+ * How long a call may be pending in manual time before the kit warns. The warning must come before
+ * the test times out, which is often after 5 s.
+ */
 const MISTAKE_SECONDS = 3;
-/** The warning threshold for waits that the test may have intended. */
+/** How long a wait that may be intended, such as a held call, lasts before the kit warns. */
 const PATIENCE_SECONDS = 10;
-/** The maximum number of tracked calls, and of warnings per store or cluster between resets. */
+/** The maximum number of unfinished calls that are watched for a stall. */
 const CALLS_MAX = 100;
+/** The maximum number of stall warnings per store or cluster between two resets. */
 const WARNINGS_MAX = 10;
 
 type Watched = Surroundings & {
@@ -44,7 +48,10 @@ export class Stalls {
     this.#stop?.();
   }
 
-  /** Runs once a second. It counts its runs, so time spent blocked or in a debugger is ignored. */
+  /**
+   * Warns of waits that have lasted too long. It is called once a second, and counts those calls
+   * instead of reading a clock, so that time spent blocked or in a debugger is ignored.
+   */
   check(): void {
     const earlier = this.#seconds;
     this.#seconds = new Map();

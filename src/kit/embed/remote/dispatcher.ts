@@ -16,7 +16,8 @@ export class Dispatcher {
     if (found === undefined) throw new ValueError('this etcd is closed: start a new one');
     const { kind, object } = found;
     const { creates } = operationOf(kind, name);
-    // Free the member's data. Closed links and cleared faults stay, as they can still be queried.
+    // Forget a closed member, so that its data can be garbage collected. Closed links and cleared
+    // faults stay in the map, because callers can still query them.
     if (kind === 'member' && name === 'close') this.#objects.delete(target);
     const result = await execute(kind, object, name, args);
     return creates === undefined ? result : this.#keep(creates, result);

@@ -70,7 +70,7 @@ export interface EtcdInThread
   disturbDisk(fault?: DiskFault): Promise<ThreadFault>;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Promise<ThreadFault>;
-  /** Opens separate URLs for one client, as `Etcd.link` does. */
+  /** Opens a proxy with its own URLs, on which a client's traffic can be cut, delayed or held. */
   link(options?: Omit<LinkOptions, 'clientTime'>): Promise<ThreadLink>;
   /** Clears all faults. */
   heal(): Promise<void>;
@@ -84,7 +84,7 @@ export interface EtcdInThread
   fork(): Promise<EtcdInThread>;
 }
 
-/** A `Fault` in another thread. */
+/** A handle to a fault injected into a member or link that runs in a worker thread. */
 export interface ThreadFault extends AsyncDisposable {
   /** Returns how many calls, messages or writes the fault has affected. */
   hits(): Promise<number>;
@@ -92,25 +92,28 @@ export interface ThreadFault extends AsyncDisposable {
   clear(): Promise<void>;
 }
 
-/** A `CallHold` in another thread. A test that blocks on the held call cannot release it. */
+/**
+ * A handle to calls that `hold` has stopped in a worker thread. A test that waits synchronously for
+ * a held call cannot release it.
+ */
 export interface ThreadHold extends ThreadFault, Pick<CallHold, 'reached'> {
   /** Lets the held calls continue in order, and holds no more. */
   release(): Promise<void>;
 }
 
-/** `CallControls` in another thread. */
+/** Fails, holds and lists the calls to a member in a worker thread, like `CallControls`. */
 export interface ThreadCallControls extends Pick<CallControls, 'waitForCall'> {
   /** Makes the next matching calls fail, as `CallControls.fail` does. */
   fail(fault?: CallFault): Promise<ThreadFault>;
   /** Holds the next matching call until `release`, as `CallControls.hold` does. */
   hold(options?: CallHoldOptions): Promise<ThreadHold>;
-  /** Returns the matching calls, as `CallControls.calls` does. */
+  /** Returns the matching calls since the start or the last `reset`, in order of arrival. */
   calls(filter?: CallFilter): Promise<Call[]>;
-  /** Returns the log, as `CallControls.callLog` does. Read it before `close`, which frees it. */
+  /** Returns the log of calls, faults and leader changes. Read it before `close` frees it. */
   callLog(options?: { readonly last?: number }): Promise<CallLog>;
 }
 
-/** A `ClientLink` in another thread. */
+/** A proxy to a member in a worker thread. Its faults affect only the clients that use it. */
 export interface ThreadLink
   extends AsyncDisposable,
     ThreadCallControls,
@@ -235,7 +238,10 @@ function faultIn(thread: ThreadChannel, fault: Stub<'fault'>): ThreadFault {
   return { ...fault, clear, [Symbol.asyncDispose]: clear };
 }
 
-/** These operations can return before clients in the test's thread notice closed connections. */
+/**
+ * The operations that may leave clients with closed connections. After one of them, the stub waits
+ * until the clients in the test's thread have noticed, so that their next call reconnects.
+ */
 const ENDS_OUTAGE = new Set(['restart', 'reset', 'heal', 'clear']);
 
 type Operations = typeof OPERATIONS;
@@ -255,7 +261,10 @@ type Stub<K extends Kind> = Reference<K>['properties'] & {
   [Name in keyof Operations[K] & keyof Objects[K]]: Method<Objects[K][Name], Operations[K][Name]>;
 };
 
-/** An object with the reference's properties and one method for each operation of its kind. */
+/**
+ * Builds a local stand-in for an object in the worker thread. It has the properties copied into
+ * `reference`, and a method for each operation, which forwards the call to that thread.
+ */
 function stubOf<K extends Kind>(thread: ThreadChannel, kind: K, reference: Reference<K>): Stub<K> {
   const methods = Object.entries<Operation>(OPERATIONS[kind]).map(([name, operation]) => {
     const { params = {}, creates } = operation;

@@ -61,17 +61,17 @@ export interface Objects {
 
 export type Kind = keyof Objects;
 
-/** Describes remote access to the method or property that has the operation's name. */
+/** Describes how another thread or process calls one method, or reads one property, of the kit. */
 export interface Operation {
   /** A one-line description. The control API offers only the operations that have one. */
   readonly summary?: string;
-  /** The arguments that a caller sends, in order. Null marks one that has no JSON form. */
+  /** The schema of each argument by name, in order. It is null if JSON cannot express the value. */
   readonly params?: Readonly<Record<string, Schema | null>>;
   /** Whether the caller sends a single array, which is spread into the method's arguments. */
   readonly isVariadic?: boolean;
   /** The kind of object returned, if the caller gets a reference to it instead of a copy. */
   readonly creates?: Kind;
-  /** The name and schema of a copied result. */
+  /** The name and schema of the result, if the caller gets it by value instead of by reference. */
   readonly returns?: readonly [string, Schema];
   /** Converts a result that JSON cannot carry as it is. */
   readonly toJson?: (result: never) => unknown;

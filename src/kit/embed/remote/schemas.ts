@@ -103,7 +103,11 @@ const USER = fields(
   ['password'],
 );
 
-/** Safety: no option here may name a file, a directory or an address. */
+/**
+ * The start options that clients of the control API may set.
+ *
+ * Safety: no option here may name a file, a directory or an address.
+ */
 export const OPTIONS = fields({
   seed: about(KEYS, 'the initial keys'),
   behaveAs: about(

@@ -49,14 +49,15 @@ async function execute(
   const run = new TestRun(start, test, context);
   runs.set(context, run);
   const close = (): Promise<void> => run.close(Reflect.get(context, 'error'));
-  // `after` hooks run in order, so `close` is registered last: when the test ends or times out.
+  // etcd must close after the test's own `after` hooks, which run in the order of registration. So
+  // `close` is registered only once the test has finished or timed out.
   const closeLast = (): void => context.after(close);
   context.signal.addEventListener('abort', closeLast);
   try {
     await run.execute(setUps.get(context) ?? []);
   } finally {
     closeLast();
-    // Node skips the remaining hooks when one throws, but still aborts the signal.
+    // If an earlier hook throws, Node skips the `close` hook but still aborts the signal.
     context.signal.addEventListener('abort', close);
   }
 }
@@ -85,7 +86,7 @@ function registerAt(site: NodeJS.CallSite | undefined): typeof native.test {
 
 function callerOf(callee: (name: string) => unknown): NodeJS.CallSite | undefined {
   const { prepareStackTrace } = Error;
-  // The property is read-only under --frozen-intrinsics.
+  // Under --frozen-intrinsics, `prepareStackTrace` is read-only, so the caller stays unknown.
   if (!Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: unknown) => sites))
     return undefined;
   try {

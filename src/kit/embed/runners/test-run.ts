@@ -30,13 +30,16 @@ export async function clusterFixtures(options: object): Promise<Running<ClusterF
   return { ...started, fixtures: { cluster: started.etcd, client: started.etcd.client } };
 }
 
-/** A no-op `beforeEach` hook. Its presence keeps etcd open for an `afterEach` hook. */
+/**
+ * A no-op `beforeEach` hook, registered along with each `afterEach` hook. Without any `beforeEach`
+ * hook, `TestRun.execute` would close an on-disk etcd before the `afterEach` hook could use it.
+ */
 export function keepOpen(): void {}
 
 export class TestRun {
   readonly #test: Declaration;
   readonly #starting: Promise<Running<unknown>>;
-  /** The arguments that follow the fixtures. */
+  /** Extra arguments passed to the test and its hooks after the fixtures: Node's `TestContext`. */
   readonly #context: readonly unknown[];
   #state: 'running' | 'passed' | 'failed' = 'running';
 
@@ -53,7 +56,7 @@ export class TestRun {
     try {
       for (const hook of setUps) await this.#call(hook, running.fixtures);
       await this.#call(body, ...row, running.fixtures);
-      // A test that has timed out is already reported.
+      // If the test timed out while its body ran, its failure has already been printed.
       if (this.#state === 'failed') return;
       await attributedTo(origin, () => running.checkFaults(name));
       this.#state = 'passed';

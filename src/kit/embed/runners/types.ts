@@ -42,9 +42,9 @@ interface Each<Fixtures, Settings> {
   <Row extends readonly unknown[] | [unknown]>(
     rows: readonly Row[],
   ): Declare<[...Row, Fixtures], Settings>;
-  /** Any other row is one argument. */
+  /** A table row that is not an array is passed as a single argument. */
   <Row>(rows: readonly Row[]): Declare<[Row, Fixtures], Settings>;
-  /** A row of a template is an object with a property for each column. */
+  /** With a tagged template, each table row is passed as an object with a property per column. */
   (
     headings: TemplateStringsArray,
     ...cells: unknown[]
@@ -73,7 +73,7 @@ export interface JestTest<Fixtures = Fixture, Settings = FixtureOptions>
   todo(name: string): void;
 }
 
-/** Declares a test of `node:test`, whose context follows the fixtures. */
+/** Declares a `node:test` test, whose function receives the fixtures and then Node's context. */
 type NodeDeclare<Fixtures, Settings> = Declare<
   [fixtures: Fixtures, context: TestContext],
   Settings & TestOptions

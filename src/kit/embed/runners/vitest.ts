@@ -33,7 +33,10 @@ const MODIFIERS = ['concurrent', 'fails', 'only', 'sequential', 'skip', 'todo'];
 /** These methods return a function that declares tests. */
 const FACTORIES = ['each', 'extend', 'for', 'override', 'runIf', 'scoped', 'skipIf'];
 
-/** A test's metadata must be serializable, so it holds only an index of this list. */
+/**
+ * The etcd options and source location of each test that has such options. Vitest's test metadata
+ * must be serializable, so it holds only an index into this list.
+ */
 const declared: Pick<Declaration, 'etcdOptions' | 'origin'>[] = [];
 
 /**
@@ -122,7 +125,10 @@ function each<Context>(
   };
 }
 
-/** Runs one test with its member or cluster, reports on it, and closes it. */
+/**
+ * Starts a member or cluster, passes it to one test through `use`, and then closes it. Prints the
+ * logs if the test fails.
+ */
 export async function provide<Server extends Etcd | EtcdCluster>(
   start: (options: object) => Promise<Started<Server>>,
   defaults: object,
@@ -132,7 +138,7 @@ export async function provide<Server extends Etcd | EtcdCluster>(
   const own = declared[Reflect.get(task.meta, 'etcdOptions')];
   const options = { ...defaults, ...own?.etcdOptions };
   const { etcd, logs, checkFaults } = await attributedTo(own?.origin, () => start(options));
-  // The logs are saved before the teardown adds to them, because Vitest reports failures later.
+  // Vitest calls `onTestFailed` after the teardown, so save the logs before shutdown adds to them.
   let atEnd: string | undefined;
   onTestFailed(() => printFailure(atEnd ?? logs(), task.name, task.result?.errors?.[0]));
   await use(etcd);

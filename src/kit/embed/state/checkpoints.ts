@@ -96,12 +96,12 @@ interface CheckpointGroup {
 /** Runs `work` after the group's earlier operations. */
 type Enqueue = <T>(work: () => Promise<T>) => Promise<T>;
 
-/** Bounds memory use, because each checkpoint holds a copy of its keys. */
+/** The maximum number of checkpoints kept. Each holds a copy of its keys in memory. */
 const CHECKPOINTS_MAX = 100;
-/** A revision is a single Raft entry, which must fit in one peer message. */
+/** The most that a rewind writes in one revision, whose Raft entry must fit in a peer message. */
 const ENTRY_MIB_MAX = 32;
 const ATTEMPTS_MAX = 10;
-/** Transactions that are proposed together share a WAL write, and are applied in order. */
+/** How many transactions a rewind proposes together. They share a WAL write, and stay in order. */
 const TXNS_AT_ONCE = 64;
 
 export class Checkpoints implements Rewindable {
@@ -152,7 +152,8 @@ export class Checkpoints implements Rewindable {
   }
 
   /**
-   * Lease expiry and writes through a separately started member bypass the write barrier. If such a
+   * Compares the store with `saved`, and writes the difference. Clients' writes are blocked
+   * meanwhile, but lease expiry and writes through a member outside this group are not. If such a
    * write commits between the comparison and the last transaction, the keys are compared again.
    */
   async #restore(
@@ -171,7 +172,8 @@ export class Checkpoints implements Rewindable {
       let last = 0;
       for (let from = 0; from < txns.length; from += TXNS_AT_ONCE) {
         const batch = txns.slice(from, from + TXNS_AT_ONCE).map(write);
-        // No write may still be in flight when the keys are compared again.
+        // Wait for the whole batch even if one write fails, because a retry compares the keys again
+        // and must not miss a write that is still in flight.
         await Promise.allSettled(batch);
         last = Math.max(...(await Promise.all(batch)));
       }

@@ -81,7 +81,8 @@ export function writeCertificate(dir: string, host = '127.0.0.1'): Certificate {
   const caFile = join(dir, 'ca.pem');
   const files = { certFile: join(dir, 'cert.pem'), keyFile: join(dir, 'key.pem') };
   writeFileSync(caFile, pair.ca);
-  // The CA is appended, or the member would load the system's CAs for the chain, which is slow.
+  // Append the CA to complete the chain. Otherwise the member loads the system's CAs to look for
+  // the issuer, which is slow.
   writeFileSync(files.certFile, pair.cert + pair.ca);
   writeFileSync(files.keyFile, pair.key, { mode: 0o600 });
   return { ca: pair.ca, caFile, files };

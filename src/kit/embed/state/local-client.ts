@@ -44,7 +44,7 @@ function channelTo(member: Member): Channel {
     connect: async () => undefined,
     unary(path, request, _metadata, resolve, reject) {
       const { range } = unaryMethods;
-      // Concatenating protobuf messages merges their fields.
+      // Make each range serializable by appending that field: concatenated protobuf messages merge.
       const extra = path === range.path ? [range.encode({ serializable: true })] : [];
       const call = async () =>
         (methodAt(path) as UnaryMethod).call(Buffer.concat([request, ...extra]), ROOT);

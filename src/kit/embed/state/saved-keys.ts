@@ -27,7 +27,7 @@ import { covers, type Scope } from './key-scope.ts';
 export type Order = 'key' | 'creation';
 
 interface Changes {
-  /** The revision that was compared. */
+  /** The revision at which the store was compared with the saved keys. */
   readonly revision: Revision;
   /** The puts and deletes that restore the saved keys. */
   readonly ops: readonly RequestOp[];
@@ -38,7 +38,11 @@ interface Changes {
 export class SavedKeys {
   readonly scope: Scope;
   readonly #pairs = new Map<Key, EncodedKeyValue>();
-  /** Invariant: contains every key in scope where `#store` at `#revision` differs from `#pairs`. */
+  /**
+   * The keys that may have changed since they were saved.
+   *
+   * Invariant: contains every key in scope where `#store` at `#revision` differs from `#pairs`.
+   */
   readonly #dirtyKeys = new Set<Key>();
   #store: WeakRef<StoreView>;
   #revision: Revision;

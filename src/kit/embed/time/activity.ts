@@ -10,9 +10,15 @@ import { systemClock } from '../../../platform/clock.ts';
 const QUIET_TURNS = 8;
 /** The real time to wait for a response, which may include hashing a password on another thread. */
 const RESPONSE_MS_MAX = 500;
-/** Caps the time counted per event loop turn, so a CPU-starved process does not give up early. */
+/**
+ * The most that one event loop turn counts towards `RESPONSE_MS_MAX`, so that a CPU-starved process
+ * does not stop waiting for a response too early.
+ */
 const TURN_MS_MAX = 5;
-/** Bounds the wait, so that a client that never stops sending cannot keep time from advancing. */
+/**
+ * The number of busy event loop turns after which `settled` stops waiting. Otherwise a client that
+ * never stops sending would keep manual time from advancing.
+ */
 const BUSY_TURNS_MAX = 10_000;
 
 export class Activity {
@@ -27,8 +33,8 @@ export class Activity {
   }
 
   /**
-   * Makes `settled` wait for a response, unless `route` is stalled. Call the returned function when
-   * the response arrives.
+   * Makes `settled` wait for the response to a request on `route`, unless an earlier wait on that
+   * route timed out. Call the returned function when the response arrives.
    */
   expect(route: string): Stop {
     const request = { route };

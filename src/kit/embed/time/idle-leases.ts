@@ -1,6 +1,6 @@
 /**
- * Warns when a lease outlives its TTL only because manual time stands still. A test that sleeps
- * would otherwise pass with a program that renews nothing.
+ * Warns when a lease outlives its TTL only because manual time stands still. A test that sleeps in
+ * real time to check that a program renews its lease would pass even if the program never did.
  */
 
 import type { Stop } from '../../../base/ports.ts';
@@ -81,7 +81,10 @@ export class IdleLeases {
     await advance.finally(() => this.#advances--);
   }
 
-  /** Warns of a lease idle for its TTL. Time is counted in checks, to ignore debugger pauses. */
+  /**
+   * Warns of a lease that has not been renewed for its TTL. Each check adds `CHECK_MS` to the idle
+   * time instead of reading a clock, so that a pause in a debugger does not count.
+   */
   #check(): void {
     if (this.#advances > 0) return;
     const earlier = this.#idleMs;

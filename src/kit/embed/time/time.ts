@@ -28,9 +28,9 @@ export interface Time {
    * that clients can retry.
    */
   readonly clientClock: Clock;
-  /** Manual time waits for the work reported here. */
+  /** Tracks the work of members and clients. Manual time advances only while they are idle. */
   readonly activity: Activity;
-  /** Keeps the process alive until `work` has settled, and lets time pass if `work` needs it. */
+  /** Keeps the process alive, and keeps manual time advancing, until `work` has settled. */
   during<T>(work: Promise<T>): Promise<T>;
   /** Advances manual time, and resolves once the timers that became due have run. */
   advance(duration: string | number): Promise<void>;
@@ -53,19 +53,19 @@ const realTime: Time = {
 };
 
 /**
- * A leap is one jump of manual time, whose timers fire as a batch. The smallest is half the default
- * election timeout, which is the most that Raft ticks at once.
+ * The smallest leap, or jump of manual time whose timers fire as one batch. It is half the default
+ * election timeout, because Raft counts no more elapsed time than that at once.
  */
 const LEAP_MS_MIN = 500;
-/** The largest leap. It is below the timeout after which an idle peer connection is dropped. */
+/** The largest jump of manual time. It is below the idle timeout of peer connections. */
 const LEAP_MS_MAX = 4000;
-/** The target number of leaps per advance, within the two limits above. */
+/** The number of leaps that `advance` divides its duration into, if the size limits allow. */
 const LEAPS = 1000;
 /** While `during` waits, manual time advances in steps of this size, a real millisecond apart. */
 const AUTO_ADVANCE_MS = 50;
-/** A delay polls real time this many times per period, so it fires at most a tenth late. */
+/** How often per period a `delayClock` timer checks real time. It fires at most a tenth late. */
 const IDLE_CHECKS = 10;
-/** An `everyAtWork` timer of at most this length fires immediately during an advance. */
+/** A member's internal wait (`everyAtWork`) of up to this length ends at once during an advance. */
 const WORK_WAIT_MS_MAX = 100;
 
 interface ExactTimer {
@@ -84,8 +84,8 @@ class ManualTime implements Time {
   readonly #exactTimers = new Set<ExactTimer>();
   readonly #workTimers = new Set<() => void>();
   /**
-   * Whether `#advanceBy` is running and still has to move time. For `during`, it is false as soon
-   * as the awaited work settles, even if `#advanceBy` has not returned yet.
+   * Whether manual time is being advanced. An advance that `during` began counts only until the
+   * promise passed to `during` settles, even if `#advanceBy` has not returned yet.
    */
   #isAdvancing = (): boolean => false;
   readonly #driver = new Exclusive();
@@ -168,7 +168,7 @@ class ManualTime implements Time {
     });
   }
 
-  /** Advances by one leap, or by less if an exact timer is due sooner. */
+  /** Advances manual time by one step, which ends early if a client's or link's timer is due. */
   async #step(untilMs: number, leapMs: number, isDone: () => boolean): Promise<void> {
     let stepMs = Math.max(leapMs, AUTO_ADVANCE_MS);
     for (const timer of this.#exactTimers) stepMs = Math.min(stepMs, timer.remainingMs());
@@ -232,8 +232,8 @@ class ManualTime implements Time {
   }
 
   /**
-   * Starts a timer that fires on time, because manual time never jumps past it. `nowMs` also moves
-   * in real time, so the `real` clock polls the timer too.
+   * Starts a repeating timer that manual time never jumps past, so it fires exactly when due.
+   * Between advances `nowMs` follows real time, so a timer on the `real` clock can fire it too.
    */
   #startExactTimer(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
     const periodMs = Math.max(1, ms);
