@@ -32,7 +32,7 @@ import { openLab } from './session.ts';
 const SHORTENED =
   /^(list|switchover|fail\w+|kill|start|cut|lose-quorum|latency|fill-quota|heal|stop)$/;
 
-/** One command for each name of a verb. */
+/** Returns the subcommands for one of the prompt's commands: one for each of its synonyms. */
 function commandsFor(verb: (typeof VERBS)[number]): Command[] {
   return synonymsOf(nameOf(verb)).map((name, i) => ({
     use: verb.use.replace(/\S+/, name),
@@ -62,7 +62,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
   run: (call) => untilSignal((signal) => runLab(call, signal)),
 };
 
-/** Returns the exit code. */
+/** Runs `etcd-node lab` with the arguments `words`, and returns the exit code. */
 export function lab(words: readonly string[]): Promise<number> {
   if (words[0] === WORKER_WORD && process.send !== undefined) return serveParent();
   const program = {

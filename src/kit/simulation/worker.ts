@@ -50,7 +50,7 @@ export class Worker {
   proc: SimProcess;
   isDone = false;
   hasCalled = false;
-  /** The first call that avoided an error or wait that it would have met on etcd. */
+  /** The worker's first call for which etcd-node avoided an error or a wait that etcd causes. */
   deviation: Deviation | undefined;
   onRequest: Origin['onRequest'] = () => false;
   onProgress: Origin['onProgress'] = () => {};
@@ -92,7 +92,7 @@ export class Worker {
     this.#pauses.add('pause', ms, onEffect);
   }
 
-  /** Returns whether the worker had a connection. */
+  /** Resets all of the worker's connections. Returns whether there were any. */
   resetConnections(): boolean {
     const hadConnection = this.#connections.size > 0;
     for (const connection of this.#connections) connection.reset();
@@ -162,7 +162,8 @@ export class Worker {
       log: (text) => this.note(String(text).slice(0, LOG_CHARACTERS_MAX)),
       fail: (reason = 'it called fail()') => {
         const error = typeof reason === 'string' ? new Error(reason) : reason;
-        // The stack starts at the caller, because shrinking tells failures apart by throw site.
+        // Start the stack trace at the caller of `fail`. When the simulator shrinks a failing run,
+        // it recognizes the same failure by where the error was thrown.
         if (error !== reason) Error.captureStackTrace(error as Error, context.fail);
         this.fail(error);
         throw error;

@@ -17,7 +17,10 @@ import { MB } from './trials/wal.ts';
 export interface Subject
   extends Pick<Demands, 'walBytes' | 'maxDowntimeMs' | 'failsConditional' | 'accepted'> {
   readonly cluster: ClusterFiles;
-  /** The lab's options, without the cluster's settings. `members` is set only if it was chosen. */
+  /**
+   * The lab options from the command line. `members` is unset unless the user chose a number.
+   * Patroni's settings are in `cluster`.
+   */
   readonly options: Options;
   /** The machine that hosts the sandbox. Absent if no sandbox is used. */
   readonly host?: Host;
@@ -25,7 +28,10 @@ export interface Subject
   readonly addsNode?: boolean;
 }
 
-/** Returns the lab to run for a subject, and the static findings on settings that it cannot run. */
+/**
+ * Returns the options and the sandbox plan, if any, of the lab that tests the user's cluster. Also
+ * returns `readings`, the static findings on the settings that this lab cannot run.
+ */
 export function planned({ cluster, options: given, host, addsNode }: Subject) {
   const blueprint = host && { host, layout: layoutOf(cluster, given, addsNode, host) };
   const options: Options = blueprint

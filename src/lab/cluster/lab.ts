@@ -73,7 +73,7 @@ export interface Lab extends Directory, Programs {
 
 const POLL_MS = 200;
 const REPORT_MS = 10_000;
-/** The timeout for waits. It allows for a clone, which takes seconds, and a failover's `ttl`. */
+/** The default timeout for the lab's waits, long enough to clone a standby or to fail over. */
 export const WAIT_MS_MAX = 180_000;
 
 /** The node, and the etcd members on its machine. */
@@ -127,7 +127,10 @@ export function poll(
 /** Patroni and PostgreSQL did not reach the state that their files or a command ask for. */
 export class NotReached extends CommandError {}
 
-/** Like `until`, for a state that depends on the nodes and not on the lab. Throws `NotReached`. */
+/**
+ * Waits for Patroni or PostgreSQL to reach a state, by polling until `obstacle` returns null. On a
+ * timeout, throws `NotReached` with each node's last log message.
+ */
 export async function untilNodes(lab: Lab, print: Print, what: string, obstacle: Obstacle) {
   await until(lab, print, what, obstacle).catch(({ message }: Error) => {
     lab.end.signal.throwIfAborted();

@@ -25,7 +25,7 @@ export interface DcsLink {
   readonly target: string;
   readonly host: string;
   readonly proxy: FaultProxy;
-  /** A fault without effect, whose hits show that the link is in use. */
+  /** A delay of 0 ms that serves as a counter: its `hits` show whether the node uses this proxy. */
   readonly traffic: Fault;
 }
 
@@ -49,7 +49,7 @@ export class Links {
   readonly #sandbox: Sandbox | undefined;
   readonly #dcs = new Map<string, DcsLink[]>();
   readonly #env = new Map<string, Record<string, string>>();
-  /** The nodes and members whose ports are behind `peers`. */
+  /** The nodes and members that their peers reach through the proxy `peers`. */
   readonly #proxied = new Set<string>();
 
   constructor(lab: Directory, sandbox?: Sandbox) {
@@ -74,7 +74,7 @@ export class Links {
     throw labError(`this fault needs "hosts" in ${node}.yml to be a list of 127.0.0.1:PORT`);
   }
 
-  /** The address of etcd that the node's Patroni tries at its start, if the lab chose it. */
+  /** Returns the first etcd address that the node's Patroni gets, if the lab proxies that link. */
   firstHostOf(node: string): string | undefined {
     return this.#dcs.get(node)?.[0]?.host;
   }

@@ -29,8 +29,9 @@ export function hasQuorum({ members, processes }: Lab): boolean {
 }
 
 /**
- * With `use_proxies`, Patroni exits if the cluster version is undecided when it starts, and picks
- * an obsolete API prefix if it is still the provisional one.
+ * Waits until the etcd members have decided their cluster version. With `use_proxies`, a Patroni
+ * that starts earlier exits if there is no version yet, or picks an obsolete API prefix if it sees
+ * the provisional version.
  */
 export async function untilVersionIsDecided(
   lab: Lab,

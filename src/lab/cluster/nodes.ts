@@ -167,7 +167,8 @@ export async function switchover(lab: Lab, print: Print, name?: string): Promise
   // patronictl exits with 0 even if refused. "Status unknown" only means a slow switchover.
   let refusal = /failed, details: (?!.*status unknown)(.*)/.exec(output)?.[1];
   await untilNodes(lab, print, `${candidate} to become the leader`, () => {
-    // If patronictl cannot reach the leader it goes through etcd, and a refusal is only logged.
+    // If patronictl cannot reach the leader, it requests the switchover through etcd. A refusal
+    // then appears only in Patroni's log.
     refusal ??= /no healthy members found.*/.exec(readLog().join('\n'))?.[0];
     return refusal === undefined ? whyNotLeader(lab, candidate) : null;
   });

@@ -28,11 +28,14 @@ interface Address {
 export type CallerOf = (head: string) => string | undefined;
 
 interface Route {
-  /** Undefined if the caller has not named itself. */
+  /** The node or member that opened the connection. Undefined until the proxy has identified it. */
   from: string | undefined;
   readonly to: string;
   isReplication: boolean;
-  /** The caller's TCP keepalive timeout, emulated because the proxy's kernel answers probes. */
+  /**
+   * How long a fault may block the connection before the proxy closes it. This emulates the
+   * caller's TCP keepalive, which never times out here because the kernel answers its probes.
+   */
   readonly silentMsMax?: number | undefined;
 }
 
@@ -51,8 +54,8 @@ interface Connection extends Route {
   readonly client: Socket;
   readonly server: Socket;
   /**
-   * The faults that were active when the connection opened. If one of them held the connection, it
-   * is closed when the hold ends.
+   * The faults that were active when the connection opened. A connection that one of them blocked
+   * from the start is closed, not resumed, when the block ends.
    */
   readonly initialRules: readonly Rule[];
   heldTimer: NodeJS.Timeout | null;
@@ -72,7 +75,10 @@ export class PeerProxy {
     });
   }
 
-  /** Proxies `at` for callers with distinct IPs. `dial` maps an IP to a name and a target. */
+  /**
+   * Listens on `at` for connections to the node or member `to`, and identifies each caller by its
+   * IP address. `dial` maps that IP address to the caller's name and the address to forward to.
+   */
   intercept(
     to: string,
     at: Address,
@@ -151,7 +157,7 @@ export class PeerProxy {
     };
     this.#connections.add(connection);
     for (const socket of [client, server]) {
-      // 'close' follows an error.
+      // Errors can be ignored, because 'close' follows each one and is handled.
       socket.on('error', () => undefined).on('close', () => this.#update(connection));
     }
     this.#update(connection);

@@ -132,8 +132,8 @@ export class Processes {
   }
 
   /**
-   * Registers more processes of `name` with the guard, and optionally freezes them. The returned
-   * function undoes both.
+   * Registers `pids` as processes of the program `name`, so that they are killed if the lab dies.
+   * With `isFrozen`, also suspends them. The returned function undoes both.
    */
   adopt(name: string, pids: readonly number[], isFrozen: boolean): () => void {
     const adopted = { name, pids, isFrozen };
@@ -147,7 +147,7 @@ export class Processes {
     return [...this.#adopted].flatMap((one) => (one.name === name && one.isFrozen ? one.pids : []));
   }
 
-  /** Undoes `adopt`. */
+  /** Unregisters the processes that `adopt` registered for `name`, and resumes the frozen ones. */
   release(name: string): void {
     for (const adopted of this.#adopted) if (adopted.name === name) this.#release(adopted);
   }
@@ -184,7 +184,8 @@ export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void
     try {
       process.kill(pid, signal);
     } catch {
-      // The process has already exited. Each fault verifies its own effect afterwards.
+      // Ignore a process that has already exited. A fault that depends on the signal checks
+      // afterwards that it worked.
     }
   }
 }

@@ -8,7 +8,10 @@ import { type Directory, labError, memberConfigOf } from '../config/directory.ts
 import { endpoints, openClient } from './members.ts';
 
 const MIB = 1024 * 1024;
-/** Limit: each member stores the filler twice, in its WAL and its backend. */
+/**
+ * Limit: the largest etcd quota that the lab fills. Each member needs twice as much disk space,
+ * because it stores the data in both its WAL and its backend.
+ */
 const QUOTA_BYTES_MAX = 256 * MIB;
 const FILLER = '/lab-filler';
 /** A marker file records that the quota was filled, since the alarm survives a lab's restart. */

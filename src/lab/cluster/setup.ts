@@ -224,8 +224,8 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
 }
 
 /**
- * Returns the first port of each range. `seed` rotates the order, so that a new lab is unlikely to
- * take a stopped lab's range.
+ * Returns the first port of each port range, in the order in which to try them. `seed` rotates the
+ * order, so that a new lab is unlikely to take the ports that a stopped lab will need again.
  */
 function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
   const start = seed === undefined ? 0 : createHash('sha256').update(seed).digest().readUInt32BE();

@@ -17,7 +17,10 @@ const markerOf = ({ folder }: Lab, node: string): string => join(folder, `${node
 
 const hasData = (lab: Lab, node: string): boolean => existsSync(dataDirOf(lab, node));
 
-/** Moves unfinished data instead of deleting it: the user may have run Patroni on it since. */
+/**
+ * Moves aside the data directories that an interrupted start left incomplete. They are not deleted,
+ * because the user may have run Patroni on them since.
+ */
 function setAsideUnfinished(lab: Lab, print: Print): void {
   const unfinished = lab.nodes.filter((node) => existsSync(markerOf(lab, node)));
   if (unfinished.length === 0) return;

@@ -10,7 +10,10 @@ export const COMMANDS_WARNING =
 const COMMAND_PATH =
   /\.callbacks\.|\.(pre_promote|before_stop|post_bootstrap|post_init|archive_library|jit_provider)$|[_.](command|cmd|script|program)$/i;
 
-/** The path and text of each command. A replica method without `command` is run by its name. */
+/**
+ * Yields the dotted path and the text of each command in `settings`. For an entry of
+ * `create_replica_methods` without a `command`, Patroni runs the entry's name as the command.
+ */
 export function* commandsIn(settings: unknown, prefix = ''): Generator<[string, string]> {
   if (!isMapping(settings)) return;
   for (const [key, value] of Object.entries(settings)) {

@@ -17,7 +17,7 @@ export const shownKey = (key: string): string => key.replace(/([:= ]).+/s, '$1**
 const entriesOf = (value: unknown) =>
   new Map(typeof value === 'object' && !Array.isArray(value) ? Object.entries(value ?? {}) : []);
 
-/** Each value that differs. A list counts as one value. */
+/** Returns the settings that differ between `given` and `running`. Lists are compared whole. */
 export function differencesOf(given: unknown, running: unknown, at: string[] = []): Difference[] {
   if (isDeepStrictEqual(given, running)) return [];
   const before = entriesOf(given);

@@ -133,7 +133,10 @@ export function configOf(lab: Directory, node: string): NodeConfig {
 export const nameOf = (lab: Directory, node: string): string =>
   String(configOf(lab, node).name ?? node);
 
-/** The reverse of `nameOf`. PostgreSQL cuts a name after 63 bytes. */
+/**
+ * Returns the lab's name, such as pg1, for the node that Patroni calls `name`. Only the first 63
+ * characters are compared, because PostgreSQL truncates longer names.
+ */
 export const nodeNamed = (lab: Directory, name: string): string =>
   lab.nodes.find((node) => nameOf(lab, node).slice(0, 63) === name.slice(0, 63)) ?? name;
 
@@ -167,7 +170,10 @@ export function logsOf(lab: Directory, name: string): string[] {
   return [join(lab.folder, `${name}.log`), ...own];
 }
 
-/** Reads the applied dynamic configuration from the first node that has it on disk, not etcd. */
+/**
+ * Reads the dynamic configuration that Patroni has applied, from patroni.dynamic.json on the first
+ * of `nodes` that has this file. It does not contact etcd.
+ */
 export function appliedConfigOf(lab: Directory, ...nodes: readonly string[]): Applied {
   for (const node of nodes) {
     const file = join(dataDirOf(lab, node), 'patroni.dynamic.json');

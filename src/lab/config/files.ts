@@ -10,14 +10,14 @@ const SCOPE = 'lab';
 /** The leader key's TTL in seconds. It is the shortest that Patroni allows. */
 const TTL = 20;
 const LOOP_WAIT = 5;
-/** The offset from a peer, PostgreSQL or REST port to the second port that its proxy needs. */
+/** A proxied service needs two ports, one for its server and one for the proxy, this far apart. */
 export const PROXY_PORT_OFFSET = 40;
 
-/** The section of Patroni's configuration; `etcd` uses the v2 API. */
+/** The section of patroni.yml that configures etcd: `etcd` for the v2 API, `etcd3` for v3. */
 export type Dcs = 'etcd' | 'etcd3';
 
 export interface Plan {
-  /** The final directory of the files. */
+  /** The lab's directory. The files may be written elsewhere first, and then moved here. */
   readonly folder: string;
   readonly nodes: number;
   readonly members: number;
@@ -32,7 +32,7 @@ export interface Plan {
   readonly server?: keyof typeof MEMBER_SERVERS;
 }
 
-/** The last digit of a port is the number of its member or node. */
+/** Computes the ports of member or node `i`. The last digit of each port is `i`. */
 const portsFrom = (first: number) => ({
   client: (i: number): number => first + i,
   peer: (i: number): number => first + 10 + i,

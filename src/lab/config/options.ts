@@ -32,13 +32,13 @@ export interface LabOptions {
   readonly patroni?: string;
   /** An etcd program for the members of a new lab. The default is this program. */
   readonly etcd?: string;
-  /** Start this program's members with `--ext-behave-as 3.7`. The default is false. */
+  /** Whether etcd-node members start with `--ext-behave-as 3.7`. The default is false. */
   readonly behavesAsEtcd?: boolean;
   /** The directory of PostgreSQL's programs. */
   readonly postgresBin?: string;
   /** Choose the ports by a hash of `dir`, instead of the first free ones from 12300. */
   readonly spreadPorts?: boolean;
-  /** A number of sites, or their layout. */
+  /** The number of sites (data centres), or a layout such as `dc1=pg1,etcd1/dc2=pg2,etcd2`. */
   readonly sites?: string;
   readonly haproxy?: boolean;
   /** The largest `shared_buffers` that the lab keeps. The default is a quarter of the memory. */
@@ -105,7 +105,7 @@ export function checkOptions(options: Omit<LabOptions, 'dir'>): void {
   const { config, patroni, etcd, postgresBin } = options;
   const paths = { config, patroni, etcd, 'postgres-bin': postgresBin };
   for (const [name, value] of Object.entries(paths)) {
-    // An unset shell variable must not make the lab test its default instead.
+    // Refuse an empty path, as from an unset shell variable, rather than silently use the default.
     if (value === '') throw labError(`--${name} is empty`);
   }
   if (options.tls && options.sites) throw labError('--sites cannot be combined with --tls');

@@ -111,7 +111,7 @@ const TABLE: readonly Row[] = [
   [PG, 'pre_promote', PROGRAM, [PROGRAM, 'pre_promote'], FENCING],
   [PG, 'before_stop', PROGRAM, [PROGRAM, 'before_stop'], FENCING],
   [PG, 'create_replica_methods create_replica_method', PROGRAM, [PROGRAM, 'create_replica_methods'], ['rejoin']],
-  // The section of a method that creates replicas can have any name.
+  // `.*` catches the sections of custom `create_replica_methods`, which can have any name.
   [PG, 'krbsrvname .*', PROGRAM, 'keep'],
 
   [DCS, `${SWITCHES} synchronous_node_count`, 'keep', 'keep', FENCING],
@@ -123,7 +123,7 @@ const TABLE: readonly Row[] = [
   ['bootstrap/', 'initdb', 'enter', 'enter', ['rejoin']],
   ['bootstrap/', 'users initdb/(waldir|xlogdir|pgdata|pwfile|username|set|auth.*)', OUTSIDE, 'keep'],
   ['bootstrap/', 'initdb/.*', 'keep', 'keep'],
-  // Patroni runs these once, to create the cluster, and never in a failure.
+  // Patroni runs these commands only to create the cluster, so omitting them affects no result.
   ['bootstrap/', 'method post_bootstrap post_init', PROGRAM, [PROGRAM, null]],
   ['bootstrap/', '.*', PROGRAM, 'keep'],
 ];
@@ -135,7 +135,10 @@ export const KNOWN_PATHS = TABLE.flatMap(([section, keys]) =>
   .filter((path) => /^[\w/]+$/.test(path))
   .map((path) => path.replaceAll('/', '.'));
 
-/** Normalizes a path with dots or slashes, so that sections with the same keys share one name. */
+/**
+ * Normalizes a setting's path, which may use dots or slashes. Sections that accept the same keys
+ * get the same name: `etcd.hosts` becomes `etcd3.hosts`, for example.
+ */
 export const canonical = (path: string): string =>
   path
     .replace(/^bootstrap([./])dcs\1(?=postgresql\b)/, '')

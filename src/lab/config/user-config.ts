@@ -135,7 +135,8 @@ export class UserConfig {
     );
     for (const [key, value] of Object.entries(file ? DEFAULTS : {})) {
       const path = `bootstrap.dcs.${key}`;
-      // A node's own `postgresql` section overrides the dynamic one.
+      // Skip the default if the user set the key, either in the dynamic configuration or in the
+      // node's own `postgresql` section, which overrides it.
       if (layers.some((layer) => (valueAt(layer, path) ?? valueAt(layer, key)) !== undefined))
         continue;
       layers.unshift(nested(path.split('.'), value));
@@ -221,7 +222,8 @@ export class UserConfig {
   #noteRest(node: string, running: Settings): void {
     const given = patched(this.#given, this.#options.nodeOverrides?.[node] ?? {});
     for (const { path, kind } of unnamedDifferences(given, running, this.changes)) {
-      // Apart from those in `ADDED`, the lab's dynamic settings are the defaults of Patroni.
+      // Report a dynamic setting that the lab added as Patroni's default. The added settings with
+      // other values are listed in `ADDED`, and have been reported already.
       const isDefault = kind === 'added' && path.startsWith('bootstrap.dcs.');
       if (isDefault) this.#filter.note([path], 'default', BY_DEFAULT);
       else this.#filter.note([path], kind, "as in the lab's own file");

@@ -41,11 +41,11 @@ interface Entry {
   readonly use: string;
   readonly short: string;
   /**
-   * What the prompt does before its verdict: wait a moment, watch for as long as a failover takes,
-   * or wait for recovery.
+   * How long the interactive lab waits after the action before it prints the verdict: a moment
+   * (`glance`), as long as a failover takes (`watch`), or until the cluster recovers (`settle`).
    */
   readonly after: 'glance' | 'watch' | 'settle';
-  /** The default of `[node]`. */
+  /** The action's target if the user omits the optional `[node]` argument. */
   readonly byDefault?: 'leader' | 'replica' | 'all';
   readonly takesAll?: boolean;
   /** An entry has either `act` or `inject`. Roles in the arguments are resolved to nodes first. */
@@ -205,7 +205,7 @@ const ENTRIES: readonly Entry[] = [
 
 export const ACTIONS: readonly Action[] = ENTRIES.map((entry) => ({
   ...entry,
-  // Results use the entry's own name, and the help shows its preferred synonym.
+  // An action can have synonyms. Results use its name in `ENTRIES`, and the help the preferred one.
   name: nameOf(entry),
   use: entry.use.replace(/\S+/, taughtNameOf),
   isFault: entry.inject !== undefined && !entry.isFinal,
@@ -301,7 +301,10 @@ export function parseStep(line: string, { nodes, members, sites }: Names): Step 
   return { ...step, forMs: durationOf(words[at + 1], FOR_MS_MAX, '24h after "for", such as 30s') };
 }
 
-/** Resolves when the action is done or the fault is in effect. `ended` awaits a timed fault. */
+/**
+ * Performs a step, and resolves when its action is done or its fault is in effect. For a fault with
+ * `for <time>`, the returned `ended` resolves once the fault has been undone.
+ */
 export async function perform(
   { lab, faults, print }: Omit<Context, 'isTimed'>,
   { action: name, args: given, forMs }: Step,

@@ -23,13 +23,17 @@ import { checkProxied, checkStreams, slowReplication } from './replication.ts';
 const LAG_MS = CANCELLED_BY_MS + 500;
 const EFFECT_MS_MAX = 30_000;
 
-/** Holds the WAL that a primary among `names` sends to other nodes, and then calls `strike`. */
+/**
+ * Makes the standbys lag by blocking the WAL that a primary among `names` sends them, and then
+ * calls `strike` to inject the failure.
+ */
 async function whileLagging<T>(
   { lab, print }: Context,
   names: readonly string[],
   strike: () => Promise<T>,
 ): Promise<T> {
-  // Safety: wait for slow nodes, or a slow primary would be missed and crash without any lag.
+  // Safety: wait until slow nodes respond. An unresponsive primary would not be recognized as the
+  // primary below, and so would crash before its standbys lag.
   const whoIsSlow = (): string | null => {
     const slow = lab.probes.nodesThatAre('unresponsive').filter((node) => names.includes(node));
     return slow.find((node) => lab.processes.frozenOf(node).length === 0) ?? null;
@@ -115,7 +119,10 @@ export const loseSite = (context: Context, site: string): Promise<Injected> =>
 export const crashPostgres = (context: Context, node: string): Promise<Injected> =>
   whileLagging(context, [node], () => killPostgres(context, node));
 
-/** Freezes PostgreSQL. Lagging WAL stays held, as if the frozen WAL sender had not read it yet. */
+/**
+ * Freezes PostgreSQL while its standbys lag. The WAL that they lack stays blocked in the proxy, as
+ * if the frozen WAL sender had not sent it yet.
+ */
 export const hangPostgres = (context: Context, node: string): Promise<Injected> =>
   whileLagging(context, [node], async () => {
     checkProxied(context.lab);
@@ -133,8 +140,9 @@ export const hangPostgres = (context: Context, node: string): Promise<Injected> 
   });
 
 /**
- * Resets the node's machine. It reboots on `heal`, or after the time for a failover once it can
- * reach etcd. Without etcd its Patroni would exit, because the lab sets `use_proxies`.
+ * Kills everything on the node's machine, as a watchdog reset does. The node restarts on `heal`, or
+ * once a failover has had time to finish and etcd is reachable. It waits for etcd because, with the
+ * lab's `use_proxies`, Patroni exits if it starts without etcd.
  */
 export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): Promise<void> {
   const rebootMs = failoverMsOf(lab);

@@ -89,7 +89,10 @@ export function restore(context: Context, kind?: string): Promise<Injected> {
   );
 }
 
-/** Prepares the new data first, so that a failure leaves the old data and the outage is short. */
+/**
+ * Replaces the data of every etcd member with what `prepare` creates. `prepare` runs before the
+ * members stop, so the outage is short, and the old data survives if `prepare` fails.
+ */
 async function replaceData(
   { lab, print }: Context,
   kind: string | undefined,

@@ -9,11 +9,14 @@ import { fillQuota, freeQuota, isQuotaFilled } from '../cluster/quota.ts';
 import { endpointOf, labError } from '../config/directory.ts';
 import type { Context, Injected } from './faults.ts';
 
-/** A request on loopback that takes this long counts as held. */
+/** If etcd does not respond on loopback within this time, a fault counts as blocking the link. */
 export const HELD_MS = 300;
 const EFFECT_MS_MAX = 60_000;
 
-/** Injects a fault on the nodes' links to etcd. The fault must block responses for `heldMs`. */
+/**
+ * Injects a fault on the nodes' links to etcd. The returned `check` throws if etcd still responds
+ * within `heldMs` over an affected link.
+ */
 export function onLinks(
   lab: Lab,
   nodes: readonly string[],

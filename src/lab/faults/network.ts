@@ -44,8 +44,8 @@ export function partition(lab: Lab, names: readonly string[]) {
   const others = lab.members.filter((member) => !names.includes(member));
   const matches: Rule['matches'] = ({ from, to }) => {
     if (from !== undefined) return names.includes(from) !== names.includes(to);
-    // The caller is unknown for Patroni's leader race and for pg_rewind. Both need etcd, so the
-    // caller must be on the side of the partition that has etcd's quorum.
+    // The proxy cannot identify the caller of pg_rewind or of the REST calls in a leader race. A
+    // node makes these calls only if it can use etcd, so it is on the side with etcd's quorum.
     return !isQuorum(names.includes(to) ? names : others, lab.members);
   };
   return onNetwork(lab, { matches, isHeld: true }, ({ proxy }) => proxy.blackHole());

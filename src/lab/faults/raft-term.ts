@@ -6,7 +6,7 @@ import { timingOf } from '../cluster/nodes.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
 import { endpointOf } from '../config/directory.ts';
 
-/** A term above that of a new cluster, which is 2, or 3 after a split vote. */
+/** The Raft term to raise etcd to. It exceeds a new cluster's term: 2, or 3 after a split vote. */
 const USED_TERM = 4;
 
 export async function termOnceServing(lab: Lab, print: Print): Promise<number> {

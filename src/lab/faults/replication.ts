@@ -7,7 +7,7 @@ import { Connection, isOfServer } from '../observe/sql.ts';
 import type { Context, Injected } from './faults.ts';
 
 const LOAD_EVERY_MS = 200;
-/** Limit: replication slots keep this WAL on disk while a standby lags. */
+/** Limit: the most WAL that `load` writes, since slots keep it on disk while a standby lags. */
 const LOAD_BYTES_MAX = 1024 ** 3;
 /** An allowance for the header of each WAL record. */
 const RECORD_BYTES = 64;

@@ -9,7 +9,7 @@ import type { Timeline } from './timeline.ts';
 const EVERY_MS = 1000;
 const CONNECT_MS_MAX = 3000;
 const CANCEL_AFTER_MS = 1000;
-/** The time within which the cancelling client has cancelled a blocked commit. */
+/** Once commits block, the `cancelling` client sends and cancels a commit within this time. */
 export const CANCELLED_BY_MS = EVERY_MS + CANCEL_AFTER_MS;
 
 interface Writer {
@@ -89,7 +89,10 @@ export class Clients {
     if (writer.isDue) this.#writeIfFree(writer);
   }
 
-  /** Creates a client of one address. Unless `cancels` is set, it reconnects for each write. */
+  /**
+   * Creates a client that writes to the address in `login`. With `cancels`, it keeps its connection
+   * and cancels slow commits. Otherwise it reconnects for each write.
+   */
   #clientOf(login: Login, cancels: boolean): Pick<Writer, 'send' | 'stop'> {
     const connection = new Connection(login);
     const canceller = new Connection(login);

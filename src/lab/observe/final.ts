@@ -28,7 +28,8 @@ function behind({ probes }: Lab, nodes: readonly string[], primary: string, from
 
 /** Waits for one writable primary that all running nodes follow. Returns null or the obstacle. */
 export async function settle(lab: Lab, faults: Faults, print: Print, ms: number) {
-  // Each Patroni notices a change in its next cycle, and may demote only then.
+  // First wait until one Patroni cycle has passed since etcd or a node came back. Patroni notices
+  // that only in its next cycle, and may then demote a primary that looks healthy now.
   const cycleMs = faults.changedMs + timingOf(lab).loopMs + STALL_MS / 2 - lab.timeline.now();
   const waitedMs = Math.max(Math.min(cycleMs, ms), 0);
   await sleep(lab, waitedMs);
@@ -47,7 +48,10 @@ export async function settle(lab: Lab, faults: Faults, print: Print, ms: number)
   return poll(lab, print, 'the cluster to recover', obstacle, ms - waitedMs);
 }
 
-/** Reads the nodes' final rows. `toMs`, the end of the verdict's window, is taken before that. */
+/**
+ * Reads the rows that the nodes hold at the end. Also returns `toMs`, the time just before the
+ * read, up to which the verdict counts writes.
+ */
 export async function readFinal(lab: Lab): Promise<{ toMs: number; final: Final | Unknown }> {
   const { probes, timeline, nodes } = lab;
   const fromId = probes.nextId;
@@ -91,7 +95,7 @@ interface Content {
   readonly clientIds: ReadonlySet<number>;
 }
 
-/** The name of a WAL file begins with its timeline. */
+/** Queries a node's timeline. On a primary, it is the first 8 hex digits of the WAL file's name. */
 const TIMELINE = `select case when pg_is_in_recovery()
   then (select received_tli from pg_stat_wal_receiver)
   else ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int end as timeline`;

@@ -21,7 +21,7 @@ type Table = 'writes' | 'client_writes';
 interface Probe {
   readonly node: string;
   readonly login: Login;
-  /** The reader has its own connection, because a commit can wait for a synchronous standby. */
+  /** Polls the node's role. `writer` cannot, because its commit may block on a standby. */
   readonly reader: Connection;
   readonly writer: Connection;
   role: Role;
@@ -34,7 +34,10 @@ interface Probe {
   newestId: number;
   /** The node's last received LSN at the previous poll, and the next row ID at that time. */
   received: { readonly lsn: string | null; readonly nextId: number };
-  /** The node is known to have received WAL since the time when this was the next row ID. */
+  /**
+   * The value of `nextId` at the last poll before the node's received LSN changed. It serves as a
+   * timestamp: the node has received WAL since then.
+   */
   receivedSinceId: number;
   lastWrite: Write | null;
   /** The timeline's last message about this node's writes. */
@@ -47,7 +50,7 @@ interface Probe {
 export class Probes {
   readonly #timeline: Timeline;
   readonly #probes: readonly Probe[];
-  /** Distinguishes this start's rows from those of earlier ones. */
+  /** A random ID stored in each row, so that rows from earlier starts of the lab are ignored. */
   readonly #run = randomInt(2 ** 31);
   #nextId = 1;
   #isRecording = false;
@@ -98,7 +101,7 @@ export class Probes {
     return rows.length > 0;
   }
 
-  /** Begins the record and the writes. Every node must be ready. */
+  /** Starts writing rows to the nodes and recording the results. Every node must be ready. */
   record(): void {
     this.#timeline.begin();
     this.#tickedMs = 0;
@@ -139,8 +142,8 @@ export class Probes {
   }
 
   /**
-   * Whether `node` shows a row that was sent to `primary`, with `fromId` or a later ID. A delayed
-   * standby only has to have received WAL since then.
+   * Whether `node` has a row with an ID of at least `fromId` that was written to `primary`. For a
+   * standby that delays replay, it is enough to have received WAL since row `fromId` was sent.
    */
   hasRowOf(node: string, primary: string, fromId: number): boolean {
     const { newestId, isDelayed, receivedSinceId } = this.#probeOf(node);

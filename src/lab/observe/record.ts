@@ -69,7 +69,10 @@ export interface LabRecord {
   readonly roles: RoleChange[];
   /** The writes over one persistent connection to each node. */
   readonly writes: Write[];
-  /** The writes of the other kinds of client, which share a table and a series of IDs. */
+  /**
+   * The writes of each extra kind of client, such as one behind HAProxy. These clients all insert
+   * into one table, with IDs from one sequence.
+   */
   readonly clients: Partial<Record<ClientKind, Write[]>>;
   readonly faults: FaultSpan[];
   readonly blind: BlindSpan[];

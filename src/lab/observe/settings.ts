@@ -53,7 +53,7 @@ export async function readEffective(lab: Lab) {
     synchronous_standby_names: parameter('synchronous_standby_names'),
     fsync: parameter('fsync'),
     full_page_writes: parameter('full_page_writes'),
-    /** The size is in MB. */
+    /** PostgreSQL reports wal_keep_size in MB. */
     wal_keep_size: parameter('wal_keep_size'),
   };
 }
@@ -129,7 +129,7 @@ interface Parameter {
   readonly name: string;
   /** The current value. Null for a string parameter, which may be a secret. */
   readonly shown: string | null;
-  /** The last value in PostgreSQL's configuration files, in the spelling of the user. */
+  /** The last value in PostgreSQL's configuration files, exactly as it is written there. */
   readonly written: string | null;
 }
 

@@ -11,7 +11,10 @@ export interface Login {
 }
 
 const QUERY_MS_MAX = 20_000;
-/** Timeouts are off: one would cancel a commit's wait for its standby, and report success. */
+/**
+ * The session settings of the lab's connections. Timeouts are off: if one interrupted a commit's
+ * wait for a synchronous standby, PostgreSQL would report the unreplicated commit as successful.
+ */
 const SETTINGS = '-c statement_timeout=0 -c lock_timeout=0 -c log_statement=none';
 const NO_PG_HBA_ENTRY = '28000';
 

@@ -95,7 +95,7 @@ export class Timeline {
   #newLines(log: { readonly file: string; offset: number }): string[] {
     const file = openSync(log.file, 'r');
     try {
-      // Patroni rotates the file in `log.dir`.
+      // If the file has shrunk, Patroni has rotated it (with `log.dir`), so read from the start.
       if (fstatSync(file).size < log.offset) log.offset = 0;
       const read = this.#buffer.subarray(0, readSync(file, this.#buffer, { position: log.offset }));
       const length = read.length === READ_BYTES_MAX ? read.length : read.lastIndexOf('\n') + 1;

@@ -18,13 +18,13 @@ export const isUnknown = (value: unknown): value is Unknown =>
 export interface Verdict {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Counts the writes that were in flight at any time in this window. */
+  /** The number of writes that were in flight between `fromMs` and `toMs`, by outcome. */
   readonly writes: Readonly<Record<Write['outcome'], number>>;
   /** Total time without a writable node. */
   readonly unavailableMs: number | Unknown;
   /** The longest time without an acknowledgement from any node. */
   readonly longestStallMs: number | Unknown;
-  /** The times without an acknowledged write, even if `unavailableMs` is unknown. */
+  /** The spans in which writes failed or stalled. Listed even if `unavailableMs` is unknown. */
   readonly outages: readonly Span[];
   /** Whether writes succeeded at the end of the window. */
   readonly isWritable: boolean | Unknown;
@@ -36,15 +36,18 @@ export interface Verdict {
   readonly writers: readonly string[] | Unknown;
   /** The primary at the end of the window. */
   readonly primary: string | Unknown;
-  /** The IDs of acknowledged rows that `primary` lacks, also from before the window. */
+  /** The IDs of acknowledged rows that `primary` lacks, including rows written before `fromMs`. */
   readonly lost: readonly number[] | Unknown;
-  /** The number of rows left out of `lost`, because they were found missing before the window. */
+  /** The number of lost rows that `lost` omits, because an earlier verdict has reported them. */
   readonly lostBefore?: number;
   /** The nodes other than `primary` that do not replicate from it. */
   readonly notRejoined: readonly string[] | Unknown;
   /** A sentence for each node in `notRejoined`, with PostgreSQL's reason if it gave one. */
   readonly rejoinProblems: readonly string[];
-  /** The verdicts for the other clients. The fields above are about the persistent connections. */
+  /**
+   * A verdict for each extra kind of client, such as one behind HAProxy. The fields above cover
+   * only the writes over the lab's persistent connection to each node.
+   */
   readonly clients?: Partial<Record<ClientKind, Verdict>>;
 }
 
@@ -52,7 +55,7 @@ export interface Verdict {
 export const lostIn = (verdict?: Verdict | null): readonly number[] =>
   !verdict || isUnknown(verdict.lost) ? [] : verdict.lost;
 
-/** Phrases that follow "a client" in messages. */
+/** Describes each kind of client for messages, as in "a client behind HAProxy". */
 export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
   reconnecting: 'that opens new connections',
   cancelling: 'that cancels slow commits',
@@ -150,7 +153,7 @@ function availabilityOf(
   writes: readonly Write[],
   [fromMs, toMs]: Span,
 ): Pick<Verdict, 'unavailableMs' | 'longestStallMs' | 'outages' | 'isWritable'> {
-  /** The last acknowledgement of each node that has not failed since. */
+  /** The time of each node's last acknowledged write. A failed write removes the node's entry. */
   const accepting = new Map<string, number>();
   const outages: Span[] = [];
   let lastMs = fromMs;

@@ -24,7 +24,7 @@ export const VERBS: readonly { readonly use: string; readonly short: string }[] 
 
 export class Console {
   readonly #session: Session;
-  /** The start time for verdicts and timelines: the first action since the lab was fault-free. */
+  /** When the last action on a fault-free lab began. Verdicts and timelines start at this time. */
   #sinceMs = 0;
   #printedMs = 0;
   /** The number of commands in progress. They can come from several terminals. */
@@ -74,7 +74,7 @@ export class Console {
     } finally {
       unfollow();
       this.#printedMs = session.now();
-      // An action that failed halfway may have cost writes too.
+      // Report even if the action threw halfway, because it may already have disrupted writes.
       if (hasActed() && !session.signal.aborted) await this.#report(step, sinceMs, print);
     }
     if (isSettled) await this.#list(print);

@@ -53,7 +53,10 @@ export async function readCommands(lab: Lab, perform: Perform, print: Print): Pr
   await once(signal, 'abort');
 }
 
-/** A command's output, and finally its error or null. */
+/**
+ * A response on the control socket. A command sends its output as `text` messages, and then one
+ * `problem`, which is its error, or null on success.
+ */
 type Answer = { readonly text: string } | { readonly problem: string | null };
 
 /**

@@ -106,8 +106,9 @@ export async function buildSandbox(
 }
 
 /**
- * Removes the lock file of a socket in the data directory, because a clone would copy it. On a real
- * machine the PID in the copy would be stale, but these nodes see each other's PIDs.
+ * Removes the lock file of a Unix socket in the data directory, which a new standby would copy. On
+ * a real machine, PostgreSQL would ignore the copy as stale. These nodes see each other's PIDs, so
+ * the standby would find the lock's owner alive and refuse to start.
  */
 function removeSocketLocks({ folder }: Lab, { machines }: Layout): void {
   for (const { node, settings, postgresql } of machines) {
@@ -152,7 +153,10 @@ function confinement(
   ];
 }
 
-/** Each member listens on the lab's loopback, behind the proxies at the addresses in the files. */
+/**
+ * Writes the etcd members' configuration files and certificates. The members listen on the lab's
+ * loopback, and nodes reach them through proxies at the etcd addresses in the user's files.
+ */
 function writeMembers(
   { dir: folder, etcd: program, behavesAsEtcd }: LabOptions,
   { etcd, hosts }: Layout,

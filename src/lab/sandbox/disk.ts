@@ -62,8 +62,8 @@ export class Disk {
   }
 
   /**
-   * Returns bubblewrap's mount flags. Safety: call this after all writes to the disk, because it
-   * creates symlinks to host paths.
+   * Returns bubblewrap's mount flags. Safety: call this after all writes to the disk. It creates
+   * symlinks to host paths, through which a later write could change the host's files.
    */
   mounts(): string[] {
     return ['--bind', this.root, '/', ...this.#host.shared.flatMap((path) => this.#share(path))];

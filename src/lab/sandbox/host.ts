@@ -21,7 +21,10 @@ export interface Host {
   readonly tools: Readonly<Record<keyof typeof PACKAGES, string>>;
   /** The only paths that a node can see. They are read-only. */
   readonly shared: readonly string[];
-  /** The sockets, pipes and data directories to hide in `shared`, each with a path to probe. */
+  /**
+   * The sockets, pipes and data directories under `shared` that a node must not see. Each maps to
+   * the path whose absence in the sandbox verifies that it is hidden.
+   */
   readonly hidden: ReadonlyMap<string, string>;
   /** The IDs of the host's namespaces, as the links in /proc/self/ns give them. */
   readonly namespaces: readonly string[];

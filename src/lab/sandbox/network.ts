@@ -26,7 +26,10 @@ import {
   textOf,
 } from './layout.ts';
 
-/** Both ends of each link use this MAC, to avoid ARP, which rejects shared IP addresses. */
+/**
+ * The MAC address of both ends of every link, so that no ARP is needed. ARP would fail, because the
+ * lab's namespace has the same IP addresses as the nodes.
+ */
 const MAC = '02:00:00:00:00:01';
 const RELAY_PORTS = { postgresql: 12_298, restapi: 12_299 };
 
@@ -46,8 +49,8 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
   ip(
     [],
     [
-      // Deliver incoming packets for a node's address locally, to the lab's proxies. Route only the
-      // packets that the lab itself sends to the node.
+      // Packets from one node to another are delivered locally, to the lab's proxies. Only packets
+      // that the lab itself sends (`iif lo`) are routed on to a node, by table 100.
       'rule add pref 2 lookup local',
       'rule del pref 0',
       'rule add pref 1 iif lo lookup 100',

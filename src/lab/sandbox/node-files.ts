@@ -36,7 +36,7 @@ const effective = (settings: Settings, path: string): Settings => ({
 export const dataDirIn = (settings: Settings): string =>
   resolve(HOME, String(effective(settings, 'postgresql')['data_dir']));
 
-/** The directories in which commands keep WAL files. */
+/** Returns the WAL archive directories that the user's commands name, as in `cp %p /archive/%f`. */
 export const archivesOf = (settings: Settings): string[] =>
   [...commandsIn(settings)]
     .flatMap(([, text]) => text.match(/(?<=^|[\s"'>=])\/[\w./+@-]+(?=\/%f)/g) ?? [])
@@ -89,7 +89,7 @@ function writeSystem({ env }: NodeMachine, disk: Disk, { host, layout, ca }: Sou
 
 function writeDirectories({ node, settings }: NodeMachine, disk: Disk): void {
   const dataDir = dataDirIn(settings);
-  // initdb and pg_basebackup need an empty data directory.
+  // Create nothing inside the data directory, which must be empty for initdb and pg_basebackup.
   const isElsewhere = (path: unknown): path is string =>
     typeof path === 'string' && path !== '' && !isWithin(resolve(HOME, path), dataDir);
   const { pgpass, basebackup } = effective(settings, 'postgresql');
@@ -129,7 +129,7 @@ const CERTIFICATES = [
   ['etcd3', 'etcd-credentials', 'cert', 'key', 'cacert'],
 ] as const;
 
-/** The sections that name certificates, with the absolute path for each of their three keys. */
+/** Yields each section that uses TLS files, with absolute paths for certificate, key and CA. */
 export function* certificatesIn(settings: Settings) {
   for (const [section, condition, ...keys] of CERTIFICATES) {
     const values = effective(settings, section);

@@ -34,8 +34,8 @@ export function verifyLab({ namespaces }: Pick<Host, 'namespaces'>): void {
 }
 
 /**
- * Returns the gaps in the confinement of the command prefix `confine`. Only the lab's own mounts,
- * `writable`, may be written to.
+ * Runs a test script under the wrapper command `confine`, and returns each way in which it is not
+ * confined. Only the mounts in `writable` may be writable, and no path in `absent` may be visible.
  */
 export async function problemsOf(
   confine: readonly string[],

@@ -48,8 +48,9 @@ export function eventsOf({ steps, record }: Result): Message[] {
 }
 
 /**
- * `prefix` begins each ID, so that a page can have several charts. The bars show the writes of the
- * persistent connections, and the counts of lost rows include those of the clients in `kinds`.
+ * Draws a run's timeline chart. Its element IDs begin with `prefix`, so that a page can have
+ * several charts. The bars show the writes over the lab's persistent connections. The counts of
+ * lost rows also cover the clients in `kinds`.
  */
 export function chartOf(
   result: Result,

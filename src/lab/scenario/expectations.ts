@@ -13,7 +13,7 @@ export interface Finding {
 }
 
 export interface Expectation {
-  /** The name, followed by `<time>` if it takes a limit. */
+  /** The expectation's syntax in a scenario: its name, and `<time>` if it takes a time limit. */
   readonly use: string;
   readonly topic: Topic;
   readonly check: (verdict: Verdict, record: LabRecord, limitMs: number) => Finding;

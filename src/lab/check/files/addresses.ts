@@ -15,7 +15,10 @@ import {
   rewindRoleOf,
 } from './cluster-files.ts';
 
-/** The number of addresses to try after a known one. It exceeds the nodes of any lab. */
+/**
+ * How many IP addresses after a known address are candidates for a node that needs one. No lab has
+ * this many nodes.
+ */
 const NEIGHBOURS = 16;
 
 /** The hosts at which other machines may reach the node, with PostgreSQL's first. */
@@ -118,7 +121,10 @@ export class Addresses {
     }
   }
 
-  /** Returns the effective pg_hba rule in the sandbox, and what is missing there for it to work. */
+  /**
+   * Returns a pg_hba rule as it would act in the sandbox. If the rule cannot work there, also
+   * returns what it lacks, such as LDAP or the address of a host.
+   */
   #inSandbox(file: NodeFile, rule: string): [rule: string, lack?: string] {
     const [, head = '', host = '', rest = ''] =
       /^\s*(host\w*\s+\S+\s+\S+\s+)(\S+)([^#]*)/.exec(rule.replace(/,\s+/g, ',')) ?? [];
@@ -129,7 +135,8 @@ export class Addresses {
     if (head.startsWith('hostssl') && parameterOf(file, 'ssl') === undefined) {
       return ['', 'the parameter ssl, which the files do not set'];
     }
-    // libpq also finds a certificate through the environment, or in the home directory.
+    // Without `sslcert`, a real node may still have a client certificate, which libpq finds through
+    // the environment or the home directory. The sandbox does not have that certificate.
     const logins = Object.values(mappingAt(file.settings, 'postgresql.authentication')).map(Object);
     if (/\s(client)?cert\b/.test(rest) && !logins.some((login) => login.sslcert)) {
       return [`${head}${host} reject`, 'a client certificate: name it as sslcert in the files'];

@@ -41,7 +41,7 @@ export interface NodeFile {
 }
 
 export const DCS = 'bootstrap.dcs';
-/** Patroni uses the first of these that is not empty. */
+/** The keys that can declare permanent slots. Patroni uses the first that is not empty. */
 const SLOT_KEYS = ['permanent_replication_slots', 'permanent_slots', 'slots'];
 /** Top-level keys that occur in a node's patroni.yml, but not in the output of show-config. */
 const NODE_KEY =
@@ -56,8 +56,8 @@ function readSource(path: string, isAlone: boolean): Source {
   const { text, settings } = isDirectory ? readFolder(path) : readYaml(path);
   const keys = Object.keys(settings);
   const dynamicKey = keys.find((key) => KNOWN_PATHS.includes(`${DCS}.${key}`));
-  // `tags` and `watchdog` do not prove that this is a node's file: users also put them into the
-  // dynamic configuration, where Patroni ignores them.
+  // `tags` and `watchdog` indicate a node's file only if it has no top-level dynamic setting. Users
+  // also put these two into the dynamic configuration, where Patroni ignores them.
   const hasOwn = dynamicKey === undefined && ('tags' in settings || 'watchdog' in settings);
   const isOfNode = hasOwn || keys.some((key) => NODE_KEY.test(key));
   if (isOfNode && 'ttl' in settings) {
@@ -196,7 +196,7 @@ export class ClusterFiles {
     return { settings: { bootstrap }, nodeOverrides: Object.fromEntries(own) };
   }
 
-  /** The settings and variables that `optionsFor` does not pass on as they were given. */
+  /** The user's settings and environment variables that `optionsFor` changes or drops, by path. */
   get adaptedPaths(): string[] {
     const { settings, nodeOverrides } = this.optionsFor(this.nodes.length);
     const all = this.nodes.flatMap((file) => [
@@ -206,7 +206,7 @@ export class ClusterFiles {
     return [...new Set(all.map(({ path }) => path))];
   }
 
-  /** Gives each complete logical slot a database and a plugin that the lab has. */
+  /** Replaces the database and plugin of each logical slot that names both with the lab's own. */
   withLabSlots(file: Settings): Settings {
     let settings = file;
     for (const path of SLOT_KEYS.map((key) => `${DCS}.${key}`)) {

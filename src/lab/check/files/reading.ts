@@ -34,7 +34,7 @@ import { isPlaceholder } from './supplements.ts';
 
 export interface Reading {
   readonly rule: string;
-  /** The ID for `--accept`. It equals `rule`, unless the rule has several kinds of condition. */
+  /** The ID that `--accept` takes. It equals `rule`, unless the rule has several findings. */
   readonly id: string;
   readonly status: 'failed' | 'conditional';
   /** The finding's text: a sentence if `failed`, or a clause after "only if" if `conditional`. */
@@ -265,7 +265,7 @@ function* onForwarding(file: NodeFile): Generator<Reading> {
 /** A connection that a standby makes to the primary. */
 interface Use {
   readonly name: 'replication' | 'pg_rewind';
-  /** The key under `postgresql.authentication`. */
+  /** The key of the connection's credentials in `postgresql.authentication`, such as `rewind`. */
   readonly role: string;
   readonly database: string | null;
   readonly affects: Reading['affects'];
@@ -300,7 +300,8 @@ function* onLogins(server: NodeFile, client: NodeFile | undefined): Generator<Re
     }
     const admission = admissionOf(server, caller, use);
     if (admission !== undefined) yield* onHba(server, client, use, admission);
-    // Report an unknown pg_hba only for a real node's file, which sets `listen` or `hba_file`.
+    // The files do not show the pg_hba rules. Report that only if the file seems to come from a
+    // real deployment, because it sets `listen` or `hba_file`.
     else if (postgresqlOf(server, 'listen') ?? parameterOf(server, 'hba_file')) {
       const text = `each node's pg_hba.conf, which the files do not show, admits the other nodes (--pg-hba)`;
       yield onlyIf('pg_hba-unknown', affects, text);
@@ -345,7 +346,8 @@ function* onHba(
 ): Generator<Reading> {
   const { username } = loginOf(client ?? server, role);
   const what = username === undefined ? name : `${name} as ${username}`;
-  // If all nodes share the pg_hba rules, they must also admit this node's address as a standby.
+  // Rules that all nodes share must admit the server's own address, since it can become a standby.
+  // So that address is tested if the client is unknown.
   const isShared = valueAt(server.settings, 'postgresql.pg_hba') === undefined;
   const host = client || isShared ? hostOf(client ?? server, 'postgresql') : undefined;
   if (from(host).answer === 'no') {

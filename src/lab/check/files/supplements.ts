@@ -13,7 +13,10 @@ export interface Supplements {
   readonly variables: readonly Variables[];
   readonly hba: readonly (readonly string[])[];
   readonly hosts: ReadonlyMap<string, string>;
-  /** The check's own environment, which only fills placeholders. */
+  /**
+   * The environment of this process. Its Patroni variables apply only to settings whose value in
+   * the file is a placeholder, such as `${NAME}`.
+   */
   readonly inherited: Readonly<NodeJS.ProcessEnv>;
 }
 

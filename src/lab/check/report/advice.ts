@@ -24,7 +24,7 @@ export interface Advice {
   readonly reruns: Trial[];
   /** The other failures, run with the change to measure its drawbacks. */
   readonly priceRuns: Trial[];
-  /** The checks in which the unchanged files already lose writes or have two primaries. */
+  /** The checks for lost writes or two primaries that already fail without the change. */
   readonly unsafeBefore: readonly string[];
 }
 
@@ -98,8 +98,9 @@ export function planAdvice(
     );
   const failures = failuresFor(changed).flatMap((failure) => {
     if (!isPartial || trials.some(({ name }) => name === failure.name)) return failure;
-    // Add an unselected failure only if it shows a remedy's drawback. It writes no extra WAL,
-    // because without a baseline run a rejoin that lacks WAL would be blamed on the change.
+    // Run a failure that the user did not select only if it shows a remedy's drawback. Write no
+    // extra WAL in it: there is no run without the change to compare with, so the change would be
+    // blamed if a node could not rejoin for lack of WAL.
     const showsPrice = remedies.some(({ shownBy }) => shownBy === failure.name);
     return showsPrice ? { ...failure, writesWal: false } : [];
   });

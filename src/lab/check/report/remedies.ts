@@ -23,7 +23,7 @@ export interface Terms {
 }
 
 export interface Remedy extends Terms {
-  /** New values by their paths in the file. */
+  /** The settings to change, as new values keyed by their dotted paths in patroni.yml. */
   readonly set: Settings;
   /** A new value for `--sites`, with three etcd members. */
   readonly sites?: string;
@@ -203,7 +203,7 @@ function* forDurability({ name, settings, file, failed, mayLoseWrites }: Case): 
 function* forFencing({ name, settings, file, failed, isStuck }: Case): Generator<Remedy> {
   const isUnsafe = failed('no-lost-writes') || failed('one-primary');
   const isUnfenced = (isUnsafe || isStuck) && name.endsWith('-hang') && settings.watchdog === 'off';
-  // A pod has no watchdog device.
+  // Do not recommend a watchdog on Kubernetes, because a pod has no watchdog device.
   if ((failed('one-primary') || isUnfenced) && !('kubernetes' in file)) {
     yield settings.watchdog === 'off'
       ? { set: { 'watchdog.mode': 'required' }, ...TERMS.watchdog }
@@ -272,8 +272,9 @@ function* forDowntime(one: Case): Generator<Remedy> {
 }
 
 /**
- * Each of three sites gets one member. Standbys move out of the primary's site: after a failover
- * they would be ahead of the new primary, and Patroni does not always rewind a crashed standby.
+ * Returns a value for `--sites` with one etcd member in each of three sites. It moves standbys out
+ * of the primary's site: if that site failed, they would be ahead of the new primary, and Patroni
+ * does not always rewind a crashed standby.
  */
 function withThreeSites({ nodes, sites }: Required<Names>): string {
   const all = [...new Set([...sites.keys(), 'witness', 'witness2'])];

@@ -22,7 +22,7 @@ export interface Report
   readonly isConditional: boolean;
   /** The static findings in the files that affect the chosen failures. */
   readonly readings: readonly Reading[];
-  /** The real name of each node of the lab, if each has a file. */
+  /** The name that each lab node has in the user's files. Empty unless each node has a file. */
   readonly nodes: Readonly<Record<string, string>>;
   readonly failures: readonly Trial[];
   /** The recommended change, if any. The list has at most one entry. */
@@ -37,7 +37,10 @@ export interface Report
   readonly unread?: readonly string[];
 }
 
-/** `defects` are static findings in the files. They fail the check even if no lab could run. */
+/**
+ * Returns the status of the whole check. `defects` are the mistakes found by reading the user's
+ * files, and they fail the check even if no lab could run.
+ */
 export function overallStatusOf(
   trials: readonly Trial[],
   defects: readonly unknown[],
@@ -153,7 +156,7 @@ const COLUMNS: Readonly<Record<string, RegExp>> = {
 export interface Cell {
   readonly text: string;
   readonly isBad: boolean;
-  /** The footnote letters of the cell's conditions, and of the defects that fail it. */
+  /** The letters of the cell's footnotes: assumptions behind a pass, or defects in the files. */
   readonly marks: readonly string[];
 }
 
@@ -242,7 +245,10 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
   return { head, before, after, marks, notes };
 }
 
-/** Returns the report's caveats by heading, without the conditions that are table footnotes. */
+/**
+ * Returns the report's sections "Conditions", "Notes" and "Not tested". Conditions that the result
+ * table shows as footnotes are not repeated.
+ */
 export function caveatsOf(report: Report): [title: string, items: string[]][] {
   const { readings, accepted = [], notTested, lab } = report;
   const { marks, notes } = tablesOf(report);

@@ -74,11 +74,12 @@ export function addEtcdStandIns(
   const lists = nodes.map(({ settings }) => [
     ...new Set(etcdHostsOf(settings).map(({ name }) => hosts.get(name) ?? name)),
   ]);
-  // A file with its own addresses is from a real node, which may get etcd's hosts from variables.
+  // A file that gives its node a non-loopback address comes from a real deployment. If it lists no
+  // etcd hosts, the real node may get them from environment variables that the lab cannot see.
   const isReal = ownHostsOf(nodes[0]).length > 0;
   const needsHosts = isReal && standIns.found.every(({ id }) => id !== 'other-dcs');
-  // Members placed on a node's machine fail with it. For a machine without members, the lab may
-  // have to assume that etcd survives its failure.
+  // If the lab puts no etcd member on a node's machine, etcd survives that machine's failure. That
+  // is only a guess if the files give etcd an address there, or list too few hosts to tell.
   const isGuessed = machines.some(({ members, addresses }, i) => {
     const list = lists[i] ?? lists[0] ?? [];
     const isSpared = etcd.entrances.some(({ host }) => addresses.includes(host));

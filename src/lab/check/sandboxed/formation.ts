@@ -13,7 +13,10 @@ import { Strain } from '../trials/strain.ts';
 export class NotFormed extends Error {}
 
 const POLL_MS = 1000;
-/** A node that starts may be refused for a cycle or two, until the leader has created its slot. */
+/**
+ * How often a starting node must log the same error to count as failing. One or two errors are
+ * normal, because the leader refuses a new standby until it has created that standby's slot.
+ */
 const REPEATS_MIN = 4;
 const MARGIN_MS = 15_000;
 /** Errors that are caused by this machine, not by the user's files. */

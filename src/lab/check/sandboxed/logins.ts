@@ -1,6 +1,6 @@
 /**
- * Tests PostgreSQL logins and REST calls between every pair of nodes in a sandbox. The failures
- * alone would miss some pairs, because they do not promote every node.
+ * Tests PostgreSQL logins and REST calls between every pair of nodes in a sandbox. The injected
+ * failures would not exercise every pair, because not every node becomes the primary in them.
  */
 
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ import {
 } from '../files/reading.ts';
 import { excusesFor } from '../trials/evidence.ts';
 
-/** Long enough for the restart in which a new standby copies a logical slot. */
+/** The timeout for a login. It allows for Patroni restarting a standby to copy a logical slot. */
 const LOGIN_MS_MAX = 20_000;
 /** The exit code of psql, and of `GET_STATUS`, if the connection fails. */
 const CONNECTION_FAILED = 2;
@@ -126,7 +126,10 @@ async function tryRest(lab: Lab, [{ node, settings }, server]: Pair, python: str
   ];
 }
 
-/** Returns the first refusal of each kind, with the client's own message. */
+/**
+ * Tries replication logins, pg_rewind logins and REST calls between all pairs of nodes. Returns the
+ * first refusal of each of the three, with the client's error message.
+ */
 export async function tryLogins(lab: Lab, { host, layout: { machines } }: Blueprint) {
   const firstRefusal = async (attempt: (pair: Pair) => Promise<Reading[]>) => {
     for (const server of machines) {

@@ -28,7 +28,10 @@ const USER_PATHS = ['superuser', 'replication', 'rewind'].map(
   (role) => `postgresql.authentication.${role}.username`,
 );
 
-/** Plans the sandbox's machines, or throws `NoSandbox`. `members` is the user's choice, if any. */
+/**
+ * Plans the sandbox's machines, or throws `NoSandbox`. The number of etcd members is derived from
+ * the user's files, unless `options.members` is set.
+ */
 export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = false, host?: Host) {
   const { nodes = 3, members, allowCommands = false } = options;
   const standIns = new StandIns(cluster, allowCommands);
@@ -113,7 +116,7 @@ function checkComplete(file: NodeFile): void {
   }
 }
 
-/** Assigns the node an IP address, and maps its unresolved name and hosts to that address. */
+/** Assigns the node an IP address. Its name and host names get that address if they have none. */
 function place(file: NodeFile, addresses: Addresses): AddressedNodeFile {
   const hosts = ownHostsOf(file);
   const name = String(file.settings['name'] ?? file.node);
@@ -123,7 +126,10 @@ function place(file: NodeFile, addresses: Addresses): AddressedNodeFile {
   return { ...file, address };
 }
 
-/** Creates the missing nodes' files from the first node's, with a new name and swapped hosts. */
+/**
+ * Creates a file for each node that has none, by copying the first node's file and replacing the
+ * name and addresses in it.
+ */
 function copiesOf(
   given: readonly AddressedNodeFile[],
   count: number,
@@ -152,7 +158,8 @@ function copiesOf(
       const value = valueAt(settings, path);
       if (typeof value === 'string') settings = withValue(settings, path, swap(value));
     }
-    // A node's access rules may list only its peers, so add copies with the addresses swapped.
+    // The first node's access rules may admit only its peers. So that the new node admits the
+    // first, add a copy of each rule with the two nodes' addresses swapped.
     const mirror = (rules: readonly unknown[]): string[] =>
       rules.flatMap((rule) => [
         ...new Set([`${rule}`, `${rule}`.replace(/\b\d+(\.\d+){3}\b/g, swap)]),

@@ -80,7 +80,10 @@ function whyUnwanted(call: Call, isWanted: boolean | undefined): string | undefi
   return flag ? `it runs the DCS section of your files, so remove --${flag}` : undefined;
 }
 
-/** Safety: with an explicit `--sandbox`, it throws rather than run anything unconfined. */
+/**
+ * Decides whether the check runs in a sandbox. Safety: if the user passed `--sandbox` and no
+ * sandbox can be used, it throws rather than run anything unconfined.
+ */
 export async function chooseMode(
   call: Call,
   given: Subject,

@@ -46,7 +46,10 @@ interface Context {
   readonly cluster: ClusterFiles;
   readonly standIns: StandIns;
   readonly etcd: EtcdLayout;
-  /** The addresses of the nodes that the advice adds, which are in none of the user's rules yet. */
+  /**
+   * The addresses of the nodes that the recommended change adds. The user's pg_hba rules and REST
+   * allowlist do not list them yet.
+   */
   readonly added: readonly string[];
   readonly allowCommands: boolean;
   readonly host: Host | undefined;
@@ -234,7 +237,7 @@ function withFiles(file: AddressedNodeFile, { host, standIns }: Context): Settin
   let { settings } = file;
   for (const { section, keys, paths, condition } of certificatesIn(settings)) {
     standIns.add(section, "certificates of the lab's CA", condition);
-    // initdb and pg_basebackup need an empty data directory.
+    // Move TLS files out of the data directory, which must be empty for initdb and pg_basebackup.
     for (const [i, path] of paths.entries()) {
       if (path === undefined || !isWithin(path, dataDirIn(settings))) continue;
       settings = withValue(settings, `${section}.${keys[i]}`, LAB_DIR + path);

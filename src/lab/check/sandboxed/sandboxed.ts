@@ -85,8 +85,9 @@ async function withWorker(
 }
 
 /**
- * Like `withLab`. Throws `NoSandbox` if the system refuses, and `NotFormed` if the nodes do not
- * form a cluster. Without `work`, it only builds and verifies the sandbox, and starts no node.
+ * Starts a lab in a sandbox, calls `work` and cleans up. Throws `NoSandbox` if the system cannot
+ * create the sandbox, and `NotFormed` if the nodes do not form a cluster. Without `work`, it only
+ * builds and verifies the sandbox, and starts no node.
  */
 export function withSandbox(
   options: Options,
@@ -99,7 +100,8 @@ export function withSandbox(
       const verb = work ? 'start' : 'try';
       const { refusals = [] } = await ask({ verb, options: { ...options, dir }, blueprint });
       await work?.(async ({ name: failure, writesWal }, given, logs) => {
-        // Send `writesWal` as `walBytes`, because the worker receives only the failure's name.
+        // The worker receives only the failure's name, so it would miss an overridden `writesWal`.
+        // Set `walBytes` to 0 to tell it to write no extra WAL.
         const walBytes = writesWal ? given.walBytes : 0;
         const demands = { ...given, walBytes, readings: [...refusals, ...given.readings] };
         return must((await ask({ verb: 'run', failure, demands, logs })).outcome, 'an outcome');

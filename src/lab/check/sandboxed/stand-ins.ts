@@ -8,7 +8,10 @@ import { type ConfigChange, unnamedDifferences } from '../../config/differences.
 import type { ClusterFiles } from '../files/cluster-files.ts';
 import { CATCH_UP, EVERYTHING, onlyIf, type Reading, readingsOf } from '../files/reading.ts';
 
-/** The IDs of static findings that are dropped, because the sandbox runs those settings. */
+/**
+ * Matches the IDs of static findings about settings that a sandbox tests by running them. These
+ * findings are dropped in favour of the test's result.
+ */
 const RUN =
   /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
 
@@ -84,7 +87,10 @@ export class StandIns {
     if (symptom) this.#excuses.push({ text, symptom, affects });
   }
 
-  /** Safety: lists any change that bypassed `add`, and makes every result conditional on it. */
+  /**
+   * Reports each difference between the `given` and `running` settings that `add` has not recorded.
+   * Safety: its effect is unknown, so it makes every result conditional.
+   */
   addUnexplained(given: unknown, running: unknown): void {
     for (const { path, kind } of unnamedDifferences(given, running, this.lists.changes)) {
       const text = `it does not matter that the lab ${kind} ${path}`;

@@ -81,9 +81,9 @@ export class Consumer implements Disposable {
   }
 
   /**
-   * Waits until the standbys have copied the slots, so that their restarts do not count as failures
-   * to rejoin. Patroni restarts a standby for each copy, and copies again while the slot needs WAL
-   * from before the standby was cloned, as in any new lab.
+   * Waits until the standbys have copied the logical slots. Patroni restarts a standby for each
+   * copy, which could be mistaken for a failure to rejoin. It repeats the copy as long as the slot
+   * needs WAL from before the standby was cloned, which is the case in every new lab.
    */
   async untilCopied(): Promise<string | null> {
     const lab = this.#lab;

@@ -14,15 +14,21 @@ export interface Failure {
    */
   readonly steps: (standbys: readonly string[], keepsQuorum: KeepsQuorum) => readonly string[];
   /**
-   * Which successful writes let the lab stop watching early: any writes (`brief`), writes on a new
-   * primary (`failover`), or writes after the leader key could have expired (`lasting`).
+   * How the failure is expected to unfold. The lab stops observing it early once writes succeed on
+   * any node (`brief`), on a new primary (`failover`), or after the leader key could have expired
+   * (`lasting`).
    */
   readonly course: 'brief' | 'failover' | 'lasting';
-  /** The result depends on the primary's site, so the primary must be pg1. */
+  /** Whether pg1 must be the primary at the start, as the result depends on the primary's site. */
   readonly needsFirstLeader?: boolean;
-  /** Whether etcd fails. Patroni remembers that for a while, which would affect the next run. */
+  /**
+   * Whether etcd becomes unavailable. That affects Patroni for a while, so the lab is not reused.
+   */
   readonly losesDcs?: boolean;
-  /** Whether the lab writes `--wal` bytes of WAL before the rejoin, and also before a failover. */
+  /**
+   * Whether the lab imitates a busy database by writing `--wal` bytes of WAL during the failure. If
+   * `course` is `failover`, it writes the same amount before the failure too.
+   */
   readonly writesWal?: boolean;
   /** If set, the reason why writes may stop during this failure even with correct settings. */
   readonly mayStop?: string;
@@ -157,7 +163,10 @@ export function failuresOf(
   return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON, STANDBY_THEN_PRIMARY];
 }
 
-/** Adjusts `failure` if its targets, `gone`, include members that etcd's quorum needs. */
+/**
+ * Updates the description and expectations of `failure` if the etcd members that it leaves are not
+ * a quorum. `gone` names the nodes and members that it has killed or cut off.
+ */
 export function withQuorumLoss(failure: Failure, gone: readonly string[], names: Names): Failure {
   const left = names.members.filter((member) => !gone.includes(member));
   if (failure.losesDcs || failure.name.startsWith('site-') || isQuorum(left, names.members))

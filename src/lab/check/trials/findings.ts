@@ -42,7 +42,7 @@ export interface Observation {
   readonly changes: readonly ConfigChange[];
   readonly record: LabRecord;
   readonly verdict: Verdict;
-  /** When the failure was in effect, and when its repair began. */
+  /** `struckMs` is when the failure took effect, and `repairedMs` when the lab began to undo it. */
   readonly struckMs: number;
   readonly repairedMs: number;
   /** Whether writes succeeded at the time of the repair. */
@@ -51,11 +51,11 @@ export interface Observation {
   readonly hasPrimary?: boolean;
   /** Whether the lab could not write its extra WAL during the failure, for lack of a primary. */
   readonly skippedWal?: boolean;
-  /** Why the machine was too busy, if it was. */
+  /** A message if the machine was too busy for the run's timings to be trusted, or else null. */
   readonly strain: string | null;
   /** A node's error about WAL that no longer exists. */
   readonly missingWal?: string | undefined;
-  /** What the consumer of the logical slots found, if there are any. */
+  /** Whether the logical slots delivered every row. Undefined if there are no logical slots. */
   readonly consumed?: Finding | undefined;
   readonly evidence?: Evidence;
   /** Whether no node renewed the leader key after etcd had returned. */
@@ -139,7 +139,10 @@ export function checksOf(observation: Observation): Check[] {
   ];
 }
 
-/** Applies the static findings to a check: a defect fails it, and a condition qualifies a pass. */
+/**
+ * Applies the static findings in the user's files to a check. A defect fails the check. A setting
+ * that could not be verified turns a pass into a conditional pass ("only if ...").
+ */
 function withReadings(check: Check, { failure, demands, changes, record }: Observation): Check {
   // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
   const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
@@ -185,7 +188,10 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
   }
 }
 
-/** Restates the number of lost rows for all counted clients, to match the table and timeline. */
+/**
+ * Replaces the finding's "N of M" lost rows with the totals of all clients that can fail a check,
+ * so that the numbers match the report's table and timeline.
+ */
 function withAllClients(finding: Finding, verdict: Verdict): Finding {
   const all = countedIn(verdict);
   const total = all.reduce((sum, { writes }) => sum + writes.acknowledged, 0);
@@ -193,7 +199,7 @@ function withAllClients(finding: Finding, verdict: Verdict): Finding {
   return { ...finding, observed: finding.observed.replace(/^\d+ of \d+/, counts) };
 }
 
-/** Adds the setting behind an error of pg_rewind, which names only a file. */
+/** If pg_rewind failed on a socket file, appends the responsible setting to its error message. */
 const withSetting = (error: string): string =>
   SOCKET_ERROR.test(error)
     ? `${error}, because unix_socket_directories puts a socket into the data directory`
@@ -263,9 +269,9 @@ function writesResume(observation: Observation, verdict: Verdict): Finding {
 }
 
 /**
- * Checks the downtime against `--max-downtime`. It varies with where in Patroni's cycle the failure
- * hits, so a crash of the primary counts as at least `ttl`, and a downtime near the budget passes
- * only conditionally.
+ * Checks the downtime against `--max-downtime`. The downtime depends on when in Patroni's cycle the
+ * failure hits, so another run could take longer. A crash of the primary therefore counts as at
+ * least `ttl`, and a downtime near the budget passes only conditionally.
  */
 function withinBudget(observation: Observation): Conditional {
   const { verdict, resumes, settings, failure } = observation;

@@ -37,7 +37,10 @@ const PROGRESS_MS = 30_000;
 const BUSY_RUNS_MAX = 2;
 const GAVE_UP = 'the check stopped, because the machine is too busy for even one lab';
 
-/** Safety: a retry must not hide lost rows or a second primary that the first run found. */
+/**
+ * Whether a check failed in the `first` run but not in its retry, `second`. Safety: a retry must
+ * not hide lost rows or a second primary that the first run found.
+ */
 export const hidesFailure = (second: Trial, first: Trial): boolean =>
   first.checks.some(({ text }) => failedInLab(first, text) && !failedInLab(second, text));
 
@@ -56,7 +59,7 @@ export class Runner {
   readonly #labs = new Set<Promise<void>>();
   /** When each running job was taken from the queue. */
   readonly #running = new Map<Job, number>();
-  /** The first results of the jobs for which the machine was too busy. */
+  /** The jobs that are retried because the machine was too busy, each with its first result. */
   readonly #retried = new Map<Job, Trial>();
   /** The options with which a lab has started. */
   readonly #proven = new Set<Options>();
@@ -97,8 +100,8 @@ export class Runner {
   }
 
   /**
-   * Runs jobs in one lab for as long as it recovers from each, because starting a lab takes more
-   * CPU time than running a failure.
+   * Starts a lab, and reuses it for queued jobs as long as its cluster recovers after each job.
+   * Starting a new lab takes more CPU time than running a job.
    */
   async #runLab(onRefusal?: (refusal: Reading) => void): Promise<void> {
     const { base, tmp, signal } = this.#setup;

@@ -7,7 +7,10 @@ import { STALL_MS } from '../../observe/verdict.ts';
 
 const TICK_MS = 100;
 const WINDOW_TICKS = 50;
-/** The CPU sampling time, long enough to include the previous lab's startup load. */
+/**
+ * How long idle CPU time is measured before another lab starts. It is long enough to include the
+ * startup load of the previous lab.
+ */
 const SAMPLE_MS = 3000;
 const IDLE_SHARE_MIN = 0.3;
 const FREE_BYTES_MIN = 512 * 1024 * 1024;
@@ -20,7 +23,10 @@ export class Strain implements Disposable {
   #worstMs = 0;
   #queryMs = 0;
 
-  /** Times a query on a new connection to a healthy node, which may get less CPU than the lab. */
+  /**
+   * Times a query on a new connection to a healthy node. A slow query shows that PostgreSQL is
+   * short of CPU, even if the timers of this process run on time.
+   */
   async time(query: Promise<unknown>): Promise<void> {
     const startMs = performance.now();
     await query;

@@ -44,11 +44,14 @@ export interface Trial extends Result {
   readonly wasTooBusy: boolean;
   /** Whether the trial passed, but with at least one conditional check. */
   readonly isConditional: boolean;
-  /** The bytes of extra WAL that the lab wrote during the failure, and also before a failover. */
+  /**
+   * The bytes of extra WAL that the lab wrote during the failure to imitate a busy database. If a
+   * failover was expected, the lab wrote this amount before the failure too.
+   */
   readonly walBytes: number;
   /** A glob pattern for the logs of the lab that ran this trial. */
   readonly logs: string;
-  /** The nodes that rejoined only as a new copy of the database. */
+  /** The nodes whose data directory Patroni deleted in order to clone the database again. */
   readonly rebuilt: readonly string[];
   readonly warnings: readonly Warning[];
 }
@@ -57,7 +60,7 @@ export interface Outcome {
   readonly trial: Trial;
   /** Whether pg1 is the primary afterwards. */
   readonly isFirstLeader: boolean;
-  /** Whether etcd lost its quorum, which Patroni remembers for a while. */
+  /** Whether etcd lost its quorum. That affects Patroni for a while, so the lab is not reused. */
   readonly losesDcs?: boolean | undefined;
 }
 
@@ -259,11 +262,12 @@ function keptIn({ writes }: LabRecord, { lost, toMs }: Verdict): number[] {
 }
 
 /**
- * Names a client that lacks two recent commits on `nodes` since `fromMs`, or returns null. The
- * libpq client stays connected to an old primary while that node is read-write.
+ * Returns a message that names a client that cannot write, or null if all can. A client can write
+ * if it has made two recent commits on `nodes`, both after `fromMs`.
  *
- * Safety: commits on the old primary count only if they began after the new primary's first commit.
- * Earlier commits do not show that the client can write after the failover.
+ * Safety: the libpq client stays on an old primary while that node is read-write. Its commits there
+ * count only if they began after the new primary's first commit, because earlier ones do not show
+ * that it can write after the failover.
  */
 export function whoCannotWrite(
   session: { readonly record: Pick<LabRecord, 'writes' | 'clients'>; now(): number },

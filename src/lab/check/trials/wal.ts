@@ -12,7 +12,10 @@ export const MB = 2 ** 20;
 /** Limit: the most extra WAL to write. Each node may keep twice this amount on disk. */
 const BYTES_MAX = 8192 * MB;
 const SEGMENT_MS_MAX = 60_000;
-/** A logical slot releases WAL only after a record that PostgreSQL writes every 15 s. */
+/**
+ * How long to wait for logical slots to release old WAL. A slot does so only after a WAL record
+ * that PostgreSQL writes every 15 s.
+ */
 const RELEASE_MS_MAX = 60_000;
 /** The errors that pg_rewind and a standby log when WAL is missing. */
 const MISSING =
