@@ -27,14 +27,14 @@ import { lineOf, Timeline } from './observe/timeline.ts';
 import { clientsOf, isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
 
 interface VerdictOptions {
-  /** The start of the verdict's window. The default is the start of the record. */
+  /** The start of the period to evaluate, in milliseconds since the probes began. Default: 0. */
   readonly fromMs?: number;
   /** First wait up to this long for one writable primary that all running nodes follow. */
   readonly settleMs?: number;
   readonly print?: Print;
 }
 
-/** Creates the directory if necessary, and starts nothing yet. */
+/** Prepares a lab's directory, creating it if necessary, and returns a session not yet started. */
 export async function openLab(
   options: LabOptions,
   print: Print,
@@ -58,7 +58,7 @@ export class Session {
   readonly #options: LabOptions;
   readonly #print: Print;
   readonly #releasePorts: () => void;
-  /** When each row was first found missing, by client and ID. */
+  /** When each lost PostgreSQL row was first found missing, keyed by kind of client and row ID. */
   readonly #lostAtMs = new Map<string, number>();
   readonly #isNew: boolean;
   #isUp = false;
@@ -103,7 +103,9 @@ export class Session {
     this.#releasePorts = prepared.releasePorts;
   }
 
-  /** Resolves when all nodes replicate and the probes write. */
+  /**
+   * Starts the cluster. Resolves when all nodes replicate and the probe clients write test rows.
+   */
   async start(): Promise<void> {
     const lab = this.lab;
     const print = this.#print;
@@ -120,12 +122,15 @@ export class Session {
     this.#isUp = true;
   }
 
-  /** The time on the record's clock. */
+  /** Returns the milliseconds since the probes began, which is the time scale of `record`. */
   now(): number {
     return this.lab.timeline.now();
   }
 
-  /** The time left in which the latest active or irreversible fault could cause a failover. */
+  /**
+   * Returns how much longer the latest fault could take to cause a failover. Only faults that are
+   * still active or cannot be undone count. Without one, the result is 0.
+   */
   unwatchedMs(): number {
     const span = this.record.faults.findLast(
       ({ action, toMs }) =>
@@ -152,7 +157,10 @@ export class Session {
     return { ...this.#withNewLosses('', verdict), clients: Object.fromEntries(clients) };
   }
 
-  /** Leaves out the rows that were found missing before the verdict's window. */
+  /**
+   * Removes from `verdict.lost` the PostgreSQL rows that were already found missing by
+   * `verdict.fromMs`, and counts them in `lostBefore`.
+   */
   #withNewLosses(client: string, verdict: Verdict): Verdict {
     if (isUnknown(verdict.lost)) return verdict;
     const lost = verdict.lost.filter((id) => {

@@ -28,7 +28,7 @@ import { decode, encode } from '../codec/wire.ts';
 interface LessorOptions {
   readonly rows: Rows;
   readonly minTtlSeconds: number;
-  /** The renewal count to continue from, when this lessor replaces another. */
+  /** The initial count of lease renewals, taken over from the lessor that this one replaces. */
   readonly renewals?: number;
 }
 
@@ -172,7 +172,10 @@ export class Lessor {
     this.#store(lease);
   }
 
-  /** Notes a checkpoint that is being proposed, and may take effect even if the proposal fails. */
+  /**
+   * Records that this member is proposing a checkpoint of the lease's remaining TTL. Call it before
+   * proposing, because a proposal that fails for its caller may still be committed.
+   */
   checkpointProposed(id: LeaseId, remainingTtl: number): void {
     const lease = this.#leases.get(id);
     if (lease !== undefined) lease.proposedTtl = remainingTtl;
@@ -190,7 +193,7 @@ export class Lessor {
     return [...this.#leases.keys()];
   }
 
-  /** Like `leases`, but on the primary sorted by expiry, soonest first. */
+  /** Returns all lease IDs. On the primary, they are sorted by expiry, soonest first. */
   *leasesByExpiry(): Steps<readonly LeaseId[]> {
     if (!this.#primary) return this.leases();
     const leases = yield* sorted([...this.#leases.values()], (a, b) => a.expiryMs - b.expiryMs);
@@ -224,7 +227,10 @@ export class Lessor {
     return { case: 'renewed', ttlSeconds: lease.ttlSeconds };
   }
 
-  /** Extends an unexpired lease when a renewal arrives, before the renewal can be confirmed. */
+  /**
+   * Restarts the TTL of an unexpired lease as soon as a renewal arrives, so that the lease does not
+   * expire while the renewal waits, for example for a quorum to confirm the leader.
+   */
   extend(id: LeaseId, nowMs: number): void {
     const lease = this.#leases.get(id);
     if (lease !== undefined && nowMs < lease.expiryMs) extend(lease, nowMs);
@@ -253,7 +259,10 @@ export class Lessor {
     }
   }
 
-  /** Returns null for a missing lease. A lessor that is not primary reports the full TTL. */
+  /**
+   * Returns a lease's TTLs and keys, or null if it is missing. Only the primary tracks expiry, so
+   * any other lessor reports the full TTL as remaining.
+   */
   timeToLive(id: LeaseId, nowMs: number): TimeToLive | null {
     const lease = this.#leases.get(id);
     if (lease === undefined) return null;

@@ -32,7 +32,7 @@ export interface LogOptions {
   readonly write?: (line: string) => void;
 }
 
-/** Throws a `LogOutputError` when an output cannot be opened. */
+/** Opens the outputs and returns a log on them. Throws `LogOutputError` if one cannot be opened. */
 export function createLog(options: LogOptions): Log {
   const { level, format, outputs, rotation = null, journal = null, exit } = options;
   const now = options.now ?? microsecondClock();

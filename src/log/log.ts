@@ -127,7 +127,10 @@ export function logOn(logger: Logger, options: LogOnOptions = {}): Log {
 
 function noop(): void {}
 
-/** Go's 2006-01-02T15:04:05.000000Z0700: Z in UTC, otherwise the offset as ±hhmm. */
+/**
+ * Formats a Unix time as local time in Go's layout 2006-01-02T15:04:05.000000Z0700. The zone is `Z`
+ * for UTC, and otherwise ±hhmm.
+ */
 export function timestamp(milliseconds: number): string {
   const whole = Math.floor(milliseconds);
   const micros = Math.min(999, Math.floor((milliseconds - whole) * 1000));

@@ -34,7 +34,9 @@ interface OutputOptions {
   readonly onProblem: (error: unknown) => void;
   /** Reports the number of dropped lines, once the output's reader has caught up. */
   readonly onDropped: (output: string, lines: number) => void;
-  /** Receives a function that closes each opened file, for a log that ends before its process. */
+  /**
+   * Called for each opened file with a function that closes it, for use before the process exits.
+   */
   readonly onOpened?: (close: () => void) => void;
 }
 
@@ -153,8 +155,9 @@ function requireJournal(): void {
 }
 
 /**
- * Once the queue is full, lines are dropped until the reader has caught up, so that one message
- * reports the gap. A fatal line is the last one, and is always queued.
+ * Returns an output that writes to `queue`. Once the queue is full, it drops all lines until the
+ * reader has caught up, and then calls `onDropped` once. A fatal line is never dropped, because it
+ * is the last line of the process.
  */
 function queuedOutput(
   queue: WriteQueue,

@@ -78,7 +78,9 @@ export class RotatedFile {
     this.#bytesMax = (rotation.maxSize === 0 ? SIZE_DEFAULT : rotation.maxSize) * MEGABYTE;
   }
 
-  /** Throws when the line is longer than a file may be, or cannot be written. */
+  /**
+   * Appends a line, rotating first if needed. Throws if it exceeds `maxSize` or the write fails.
+   */
   write(line: Uint8Array): void {
     if (this.#closed) throw new Error('the log is closed');
     if (line.length > this.#bytesMax) {
@@ -110,7 +112,8 @@ export class RotatedFile {
       this.#bytes -= bytes;
       this.#unfinished = new Uint8Array(0);
     } catch {
-      // The file is append-only, or its disk fails. The next write finishes the line first.
+      // Truncating fails on an append-only file or a failing disk. The next write then completes
+      // the partial line first.
     }
   }
 

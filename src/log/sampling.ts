@@ -3,7 +3,7 @@
 /** etcd: the first 100 equal messages of a second are written, then every 100th. */
 const SAMPLE_FIRST = 100;
 const SAMPLE_THEREAFTER = 100;
-/** Limit: the most distinct messages tracked per second. Further messages are not sampled. */
+/** Limit: the most distinct messages counted per second. Any others bypass the sampler. */
 const SAMPLED_MESSAGES_MAX = 4096;
 
 export function sampler(now: () => number): (level: string, msg: string) => boolean {

@@ -14,7 +14,10 @@ export interface GrpcMethod {
   readonly service: string;
   readonly method: string;
   readonly type: GrpcType;
-  /** Whether the method is exported before its first call. False for lock and election. */
+  /**
+   * Whether the method's counters are exported, as zeros, before its first call. False for the Lock
+   * and Election services.
+   */
   readonly preset: boolean;
 }
 

@@ -15,7 +15,10 @@ export type LabelValues = Readonly<Record<string, string>>;
 export interface Sample {
   /** Added to the family's name: `_bucket`, `_sum`, `_count` or nothing. */
   readonly suffix: string;
-  /** Never modify this object: scrapes cache its formatted text, so reusing it is cheaper. */
+  /**
+   * The sample's labels. Scrapes cache their text by object identity, so reuse the object where
+   * possible, and never modify it.
+   */
   readonly labels: LabelValues;
   readonly value: number;
 }
@@ -53,7 +56,7 @@ class Gauge {
   }
 }
 
-/** Fixed buckets; one observation is a short scan and two additions. */
+/** A histogram with fixed buckets. Recording a value costs a short scan and two additions. */
 export class Histogram {
   sum = 0;
   readonly #bounds: readonly number[];
@@ -234,7 +237,7 @@ export class Families {
   }
 }
 
-/** `count` bounds, each `factor` times the one before. */
+/** Returns `count` histogram bucket bounds from `start` on, each `factor` times the one before. */
 export function exponential(start: number, factor: number, count: number): readonly number[] {
   return zeros(count).map((_, at) => start * factor ** at);
 }

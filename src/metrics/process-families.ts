@@ -36,7 +36,10 @@ function addReading(
 
 // ---- process_* ------------------------------------------------------------------------------
 
-/** `descriptors` returns the scrape's count of open files, which can be costly to take twice. */
+/**
+ * Registers the process_* metrics. `descriptors` returns the number of open files. The caller
+ * counts them once per scrape, because counting can be slow.
+ */
 export function addProcessFamilies(families: Families, descriptors: Reading): void {
   const add = (type: MetricType, name: string, help: string, read: Reading) =>
     addReading(families, type, `process_${name}`, help, read);
@@ -78,7 +81,7 @@ export function addProcessFamilies(families: Families, descriptors: Reading): vo
 
 export function openFiles(): number | null {
   try {
-    // Since Linux 6.2, the directory's size is the count. Before, it is 0.
+    // Since Linux 6.2, this directory's size is the number of open files. Older kernels report 0.
     return statSync('/proc/self/fd').size || readdirSync('/proc/self/fd').length;
   } catch {
     // Not Linux: the metric is left out.
@@ -86,7 +89,10 @@ export function openFiles(): number | null {
   }
 }
 
-/** The limit is cached because each startup reads it, and tests start many members per second. */
+/**
+ * How long the open files limit is cached. Each member reads it from /proc at startup, and tests
+ * start many members per second.
+ */
 const LIMIT_CACHE_MS = 1000;
 let filesLimit: { readonly value: number | null; readonly readMs: number } | null = null;
 
@@ -115,7 +121,10 @@ function softLimit(name: string): number | null {
   return value === 'unlimited' ? UNLIMITED : Number(value);
 }
 
-/** A field of /proc/self/stat, counted from 0. The second, in parentheses, may contain blanks. */
+/**
+ * Returns field `at` of /proc/self/stat, counted from 0. Splitting starts after field 1, the
+ * program's name in parentheses, because the name may contain spaces.
+ */
 function statField(at: number): number | null {
   const text = readProc('self/stat');
   if (text === null) return null;
@@ -163,7 +172,7 @@ const memory: readonly (readonly [string, MetricType, ((heap: HeapInfo) => numbe
   ['sys_bytes', 'gauge', (heap) => heap.total_heap_size + heap.malloced_memory],
 ];
 
-/** Returns a function that stops observing garbage collections. */
+/** Registers the go_* metrics. Returns a function that stops observing garbage collections. */
 export function addRuntimeFamilies(families: Families): () => void {
   const collections = new Collections();
   const add = (type: MetricType, name: string, help: string, read: Reading) =>

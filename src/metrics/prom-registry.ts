@@ -16,8 +16,8 @@ import {
 export const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
 
 /**
- * A value that Go writes differently: from 1e6 up, below 1e-4, or not a number. The lookbehind
- * excludes comment lines, and comes last so that it rarely runs.
+ * Matches the sample values that Go formats differently from prom-client: from 1e6 up, below 1e-4,
+ * or NaN. The lookbehind excludes comment lines, and comes last so that it rarely runs.
  */
 const GO_DIFFERS = / (-?(?:\d{7}|0\.0000|[\d.]+e)[\d.e+-]*|Nan)(?=\n)(?<=\n\w[^\n]*)/g;
 
@@ -29,9 +29,9 @@ interface Value {
   readonly value: number;
 }
 
-/** Imports only the registry: prom-client's index blocks the event loop with dozens of modules. */
+/** Imports only prom-client's registry. Its entry point would block to load dozens of modules. */
 async function newRegistry(): Promise<Registry> {
-  // @ts-expect-error Only the index has declarations.
+  // @ts-expect-error prom-client has type declarations only for its entry point.
   const loaded: { default: new () => Registry } = await import('prom-client/lib/registry.js');
   return new loaded.default();
 }
@@ -58,7 +58,10 @@ export async function renderFamilies(families: Families): Promise<string> {
     .replace(GO_DIFFERS, (_, value: string) => ` ${goFloat(Number(value))}`);
 }
 
-/** `refresh` updates the gauges that are computed on demand. */
+/**
+ * Returns a prom-client registry that reads `families` on each scrape. It first calls `refresh`,
+ * which updates the gauges that are computed on demand.
+ */
 export async function promRegistry(families: Families, refresh: () => void): Promise<Registry> {
   // A registry collects all its metrics in one tick, so this refreshes once per scrape.
   let refreshing: Promise<void> | null = null;
@@ -100,7 +103,10 @@ function liveMetricOf(family: Family, refresh: () => void, refreshed: () => Prom
   return metric;
 }
 
-/** Wraps a family as a read-only metric. prom-client's histograms cannot be set from buckets. */
+/**
+ * Wraps a family as a read-only prom-client metric. It is a plain object, because prom-client's
+ * `Histogram` cannot be filled from existing bucket counts.
+ */
 function metricOf(family: Family, read: (name: string) => Value[] | Promise<Value[]>): Metric {
   const { help, type, labelNames } = family;
   const metric = {

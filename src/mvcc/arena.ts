@@ -31,7 +31,7 @@ export interface Relocatable {
 /** The arena's size limits. Tests pass smaller ones. */
 interface ArenaSizes {
   readonly blockBytesMax: number;
-  /** Wasted bytes that are tolerated in addition to half of the live bytes. */
+  /** Defragmentation starts once the wasted bytes exceed half of the live bytes plus this. */
   readonly slackBytes: number;
 }
 
@@ -44,7 +44,7 @@ const DEDICATED_BLOCK_FRACTION = 1 / 8;
 const SPARSE_FRACTION = 3 / 4;
 /** Defragmentation moves this many bytes per byte allocated, which is enough to keep up. */
 const MOVED_PER_BYTE = 4;
-/** The cost of visiting a leaf, expressed in bytes moved. */
+/** Each leaf that `defragment` examines uses this much of its budget of bytes to move. */
 const VISIT_COST_BYTES = 64;
 
 const NO_BYTES = Buffer.alloc(0);
@@ -132,7 +132,10 @@ export class Arena {
     } else this.#bytes -= block.bytes.length;
   }
 
-  /** Defragments a little after `size` bytes were allocated. No leaf may be half updated. */
+  /**
+   * If too much memory is wasted, moves a few leaves out of sparse blocks, in proportion to the
+   * `size` just allocated. Any leaf may move, so do not call this while one is half updated.
+   */
   defragment(size: number): void {
     if (this.#isMoving || this.first === null) return;
     if (this.#bytes - this.#live <= this.#live / 2 + this.#sizes.slackBytes) return;

@@ -72,7 +72,7 @@ export class IndexBuilder implements KeyIndex {
     this.#add(main, sub, tombstone, row.value);
   }
 
-  /** Like `add`, but parses the row keys in place. */
+  /** Indexes a batch of rows in order, without allocating a string for each row key. */
   addAll(rows: PackedRows): void {
     for (let at = 0; at < rows.length; at++) {
       const main = mainRevisionAt(rows, at);
@@ -83,8 +83,9 @@ export class IndexBuilder implements KeyIndex {
 
   #add(main: Revision, sub: number, tombstone: boolean, value: EncodedKeyValue): void {
     const { key, createRevision, version: stored, lease } = decodeKeyState(value);
-    // A history may begin with a tombstone if compaction removed what came before. etcd: a restore
-    // that bumps the revision writes a record without key or version, which counts as version 1.
+    // Version 0 marks a tombstone, which can be a key's first row after a compaction. etcd: a
+    // snapshot restore that bumps the revision writes a record without key or version. That record
+    // gets version 1, so that it is not taken for a tombstone.
     const version = tombstone ? 0 : stored || 1;
     const state = { createRevision, modRevision: main, version, lease };
     const entry = this.tree.insert(newEntry(key, state, sub));

@@ -112,7 +112,7 @@ export class Compactor {
     this.#jobs.push({ ...job, keepHash, sweep });
   }
 
-  /** Reports a write to the queued and running jobs, which pace themselves by the writes. */
+  /** Reports a write to the queued and running jobs, which speed up if writes outpace them. */
   wrote(rows: number, bytes: number): void {
     for (const { sweep } of this.#jobs) sweep.wrote(rows, bytes);
   }
@@ -189,7 +189,7 @@ export class Compactor {
       if (signal.aborted) return;
       const { revision, keepHash: hashKept, sweep } = job;
       this.#begun = revision;
-      // If the job is interrupted, the next run must treat it as resumed.
+      // Mark the queued job as resumed in advance, in case this attempt is interrupted and rerun.
       this.#jobs[0] = { ...job, isResumed: true, keepHash: false };
       progress?.began(revision);
       const hash = await this.#execute(job, run).catch((error: unknown) => {

@@ -23,7 +23,7 @@ export class HistoryCache {
   readonly #reads = new Set<Read>();
   #bytes = 0;
 
-  /** Returns a read that covers `revision`, or `null`. */
+  /** Returns the cached batch of events that covers `revision`, or `null`. */
   find(revision: Revision): EventsByKey | null {
     for (const read of this.#reads) {
       if (revision < read.from || revision >= read.events.next) continue;

@@ -113,8 +113,8 @@ export class EventsByKey {
       this.#search((i) => (all[this.#sorted[i] ?? 0]?.key ?? '') < key);
     const start = firstAt(range.from);
     const end = range.to === '' ? all.length : firstAt(range.to);
-    // Using `#sorted` means sorting all of the range's events for each batch, which is quadratic
-    // for a watcher that takes many events in small batches. Scan in revision order instead.
+    // `#sorted` is in key order, so each call would re-sort all of the range's events by revision.
+    // That is quadratic for a watcher that takes many events in small batches, so scan instead.
     if (mayStopEarly && (end - start) ** 2 > all.length) {
       for (let i = this.#search((i) => (all[i]?.revision ?? 0) < from); i < all.length; i++) {
         const event = all[i];

@@ -21,7 +21,10 @@ import { trimIndex } from './compaction.ts';
 import { Leaf } from './leaf.ts';
 import { Tree } from './tree.ts';
 
-/** The manifest's row is member-local: it sorts below every bucket and `RowTotals` omits it. */
+/**
+ * The row key of the manifest, which lists the checkpoint's chunks. The row is local to this
+ * member: it sorts below every bucket, and is not counted in the backend's `RowTotals`.
+ */
 const MANIFEST_ROW = '!copy' as RowKey;
 /** The manifest's row in an obsolete layout, whose rows are deleted when found. */
 const LEGACY_MANIFEST_ROW = '!index' as RowKey;
@@ -40,14 +43,17 @@ export interface CheckpointSizes {
 
 const SIZES: CheckpointSizes = { rowsMin: 20_000, chunkBytes: 1024 * 1024 };
 /**
- * Bounds write amplification. After a checkpoint that cost N bytes, the next one waits for N /
- * CHECKPOINT_BYTES_PER_CHANGE changes. After a full rewrite, that is about one change per eight
- * keys.
+ * Bounds write amplification: after a checkpoint that cost N bytes, the next one waits for N /
+ * CHECKPOINT_BYTES_PER_CHANGE key changes. If the whole index was rewritten, that is about an
+ * eighth of the number of keys.
  */
 const CHECKPOINT_BYTES_PER_CHANGE = 640;
-/** The cost of checking an unchanged leaf, expressed in bytes written. */
+/** An unchanged leaf is checked but not rewritten. It adds this much to a checkpoint's cost. */
 const VISIT_COST_BYTES = 64;
-/** A flush aims to checkpoint this many keys per change, so as to outpace the writes. */
+/**
+ * For each key change since the previous flush, a flush aims to add this many keys to the
+ * checkpoint in progress, so that the checkpoint outpaces the writes.
+ */
 const KEYS_PER_CHANGE = 8;
 /** Limits on the chunks written and examined per flush, since that work does not yield. */
 const CHUNKS_WRITTEN_PER_FLUSH = 4;
@@ -72,7 +78,7 @@ interface Checkpoint {
   readonly revision: Revision;
   /** The last finished compaction when the checkpoint began; -1 if none. */
   readonly compacted: Revision;
-  /** The IDs of its chunks, in key order. */
+  /** The IDs of the checkpoint's chunks, in key order. */
   readonly ids: number[];
 }
 
@@ -80,7 +86,9 @@ const NO_CHECKPOINT: Checkpoint = { revision: 0, compacted: 0, ids: [] };
 
 export interface StoreRevisions {
   readonly revision: Revision;
-  /** The logical compact revision. `finished` is how far physical compaction has completed. */
+  /**
+   * The revision of the last compaction. `finished` is that of the last one to delete all its rows.
+   */
   readonly compactRevision: Revision;
   readonly finished: Revision;
 }
@@ -95,7 +103,10 @@ export class IndexCheckpoints {
   #legacyRows: readonly RowKey[];
   #complete: Checkpoint;
   #inProgress: Checkpoint | null = null;
-  /** The cost in bytes of the checkpoint in progress, and of the last complete one. */
+  /**
+   * The cost of the checkpoint in progress and of the last complete one: the bytes written, plus
+   * `VISIT_COST_BYTES` per reused leaf. A higher cost delays the next checkpoint.
+   */
   #inProgressBytes = 0;
   #completeBytes = 0;
   /** The first key of the next chunk; null after the last chunk. */
@@ -106,7 +117,7 @@ export class IndexCheckpoints {
    */
   #rowsToReplay: number;
   #rowsToReplayNext = 0;
-  /** Changes since the checkpoint last advanced. */
+  /** The number of key changes since a flush last worked on a checkpoint. */
   #changes = 0;
   #lastId: number;
 
@@ -137,7 +148,7 @@ export class IndexCheckpoints {
     this.#changes += rows;
   }
 
-  /** Whether `next` has something to write. */
+  /** Whether `next()` has checkpoint rows to write or delete. */
   isDue(revisions: StoreRevisions): boolean {
     if (this.#inProgress !== null || this.#isOutdated(revisions)) return true;
     // Leftover rows need deleting, such as chunks of a checkpoint that a restart interrupted.
@@ -177,7 +188,8 @@ export class IndexCheckpoints {
     this.#inProgressBytes = 0;
     this.#next = EMPTY_KEY;
     this.#rowsToReplayNext = 0;
-    // Reset the count, or the new checkpoint's first flush would write many chunks at once.
+    // A flush writes chunks in proportion to `#changes`. Without this reset, the changes since the
+    // previous checkpoint would make the first flush write many chunks at once.
     this.#changes = 0;
   }
 
@@ -262,7 +274,10 @@ export class IndexCheckpoints {
     return { value, keys };
   }
 
-  /** Whether to reuse the chunk at `leaf`. Small chunks are merged so that they do not pile up. */
+  /**
+   * Whether an unchanged chunk of at least half the target size begins at `leaf`. A smaller one is
+   * merged into the chunk being written, so that small chunks do not pile up.
+   */
   #isWorthKeeping(leaf: Leaf): boolean {
     const same = this.#unchangedChunkAt(leaf);
     return same !== null && same.chunk.bytes * 2 >= this.#sizes.chunkBytes;

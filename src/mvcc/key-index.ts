@@ -52,7 +52,9 @@ export interface KeyEntry extends KeyState {
   lease: LeaseId;
   /** Older revisions as pairs of numbers: main, then 2 * sub (plus 1 for a tombstone). */
   history: number[] | null;
-  /** The length of `history`, or 0. Cheaper than `history`, which may allocate an array. */
+  /**
+   * The length of `history`; 0 if it is null. Unlike reading `history`, this allocates no array.
+   */
   readonly historyLength: number;
   /** Appends the newest revision to `history`. Call it before recording a newer revision. */
   archive(): void;
@@ -177,7 +179,7 @@ type Compacted =
   | 'empty'
   /** A revision at or below the compacted one survives. */
   | 'kept'
-  /** Only newer revisions are left. */
+  /** Only revisions above the compact revision are left. */
   | 'newer';
 
 /** Compacts an entry. Appends removed revisions to `dropped`, oldest first, as `history` pairs. */

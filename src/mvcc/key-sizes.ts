@@ -15,7 +15,10 @@ export interface KeySizesStep {
   readonly next: KeySizesRequest | null;
 }
 
-/** Measures as many keys as fit into one step. `request.revision` must not be 0 or compacted. */
+/**
+ * Measures the sizes of keys until it reaches `limits.stepKeysMax` or `limits.stepBytesMax`. The
+ * result's `next` is the request for the rest. `request.revision` must not be 0 or compacted.
+ */
 export function readKeySizes(
   { tree, rows }: RangeSource,
   request: KeySizesRequest,
@@ -35,7 +38,7 @@ export function readKeySizes(
     const row = rows.getExisting === undefined ? rows.get(key, true) : rows.getExisting(key, true);
     return valueBytesOf(must(row, 'every revision of the index has its row')).length;
   };
-  /** Sums a key's revisions from newest to oldest, until the step's budget is used up. */
+  /** Sums the sizes of a key's revisions, newest first. It stops early once `isFull()` is true. */
   const measure = (entry: KeyEntry, key: Key): KeySize => {
     const isResumed = key === request.key && keyRevision > 0;
     const live = visibleAt(entry, revision);

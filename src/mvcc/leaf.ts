@@ -31,7 +31,7 @@ const KEY_LENGTH = 40;
 const HISTORY_LENGTH = 44;
 const RECORD_BYTES = 48;
 const NUMBER_BYTES = 8;
-/** A hint is the first bytes of a key after the leaf's common prefix. */
+/** The size of a hint: a key's first bytes after the common prefix, which searches try first. */
 const HINT_BYTES = 4;
 /** Fixed bytes per key, excluding the text area. */
 const KEY_BYTES = RECORD_BYTES + HINT_BYTES;
@@ -376,7 +376,9 @@ export class Leaf implements Relocatable {
     this.arena.defragment(size);
   }
 
-  /** Preallocates this empty leaf for 64 keys, with as many key bytes as the given leaf has. */
+  /**
+   * Preallocates this empty leaf for 64 keys whose total length is that of the given leaf's keys.
+   */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.allocate(size);

@@ -91,7 +91,10 @@ export interface RangeResult {
 
 export interface RangeSource {
   readonly tree: Tree;
-  /** The revision that the tree's key counts reflect, which may be that of an open transaction. */
+  /**
+   * The revision at which the tree's counts of live keys are valid. It is ahead of the store's
+   * revision once an open write transaction has changed a key.
+   */
   readonly newest: Revision;
   readonly rows: Rows;
 }
@@ -99,7 +102,10 @@ export interface RangeSource {
 /** The memory used so far by one read request, summed over all of its ranges. */
 export interface ReadSize {
   bytes: number;
-  /** The estimated total bytes of the multi-step ranges, extrapolated from their first steps. */
+  /**
+   * The predicted final size in bytes of the ranges that are too long to read in one step. Each
+   * range's size is extrapolated from the keys of its first step.
+   */
   forecast: number;
 }
 
@@ -122,7 +128,7 @@ function listedPairs(rows: Rows, isBulk: boolean): Pairs {
 /** A candidate for the response, with the fields needed to filter and sort it. */
 interface Hit {
   readonly key: Key;
-  /** The mod revision of the version found. The key may change before the response is built. */
+  /** The key's mod revision as the scan saw it. It identifies the row even if the key changes. */
   readonly main: Revision;
   readonly sub: number;
   readonly createRevision: Revision;
@@ -168,7 +174,8 @@ export function* readRange(
     const at = visibleAt(entry, pinned);
     if (at === ABSENT) return 0;
     const bytes = ++counted <= max ? take(entry, at) : 0;
-    // The tree knows `total` only at its newest revision. At an older one, scan all keys to count.
+    // `total`, the range's key count, is known in advance only at the newest revision. At an older
+    // one it is null, and the scan must continue past the limit to count the keys.
     return total === null || counted < expected ? bytes : STOP_SCAN;
   };
   const scan = scanSteps(source, { from, to }, visit, stepKeysMax);
@@ -314,7 +321,7 @@ export function readPoint(
   return { kvs, count: 1, more: false, revision: current };
 }
 
-/** Whether `readPoint` gives the same result as `readRange`. */
+/** Whether the read can take the fast path `readPoint`: one key, no filter, no `keysOnly`. */
 export function isPointRead(options: ReadOptions): boolean {
   return options.rangeEnd === '' && !options.keysOnly && !isFiltered(options);
 }

@@ -29,7 +29,7 @@ export class RecentEvents {
   /** The last revision added. */
   #newest: Revision = 0;
   #bytes = 0;
-  /** The current period: when it ends, and its first revision. */
+  /** The end time and the first revision of the current eviction period (`PERIOD_MS`). */
   #periodEndMs = 0;
   #periodFirst: Revision = 0;
 

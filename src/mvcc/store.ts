@@ -113,7 +113,7 @@ export class KvStore {
     this.#revision = index.revision;
     this.#compactRevision = Math.max(finished, scheduled);
     // The compact revision may be above the newest row's revision: older etcd versions delete a
-    // tombstone at the compact revision, and a salvage may skip revisions.
+    // tombstone at the compact revision, and data salvaged by `etcdutl` may skip revisions.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
     this.#source = { tree: index.tree, newest: this.#revision, rows };
     this.#compactor = new Compactor(
@@ -202,8 +202,9 @@ export class KvStore {
   }
 
   /**
-   * Like `range`, but in steps, with `current` as the store's revision. Unless the caller uses
-   * `hold`, the read fails with `compacted` if a compaction overtakes it.
+   * Reads a range in steps, between which writes may run. The read treats `current` as the store's
+   * revision. If the revision being read is compacted meanwhile, the read fails with `compacted`,
+   * unless the caller has pinned that revision with `hold`.
    */
   *rangeSteps(
     options: ReadOptions,
@@ -290,7 +291,10 @@ export class KvStore {
     return revision < this.#compactRevision ? null : this.pair(key, revision);
   }
 
-  /** Like `get`, but returns the encoded pair, including the value. */
+  /**
+   * Returns a key's encoded `KeyValue` at `revision`, or null if the key did not exist then.
+   * `revision` must be pinned with `hold`, or not compacted.
+   */
   pair(key: Key, revision: Revision): EncodedKeyValue | null {
     const entry = this.#tree().get(key);
     if (entry === null) return null;
@@ -435,7 +439,7 @@ export class KvStore {
    * store was never compacted or no key exists at `revision`.
    */
   async #keptAt(revision: Revision, compactRevision: Revision): Promise<KeptRecords | null> {
-    // Without a compaction, the hasher never consults the set.
+    // If the store was never compacted, every record is hashed, so no set is needed.
     if (compactRevision < 0) return null;
     const kept = new KeptRecords(this.#tree().size, compactRevision, (main, sub, key) =>
       this.#isVisibleAt(revision, main, sub, key),

@@ -37,7 +37,7 @@ interface Run {
 /** A sweep need not keep pace until this many bytes have been written since it was scheduled. */
 const HEAD_START_BYTES = 2 * 1024 * 1024;
 const HEAD_START_BYTES_PER_KEY = 16;
-/** A sweep must be this many times faster than the writes. */
+/** A sweep counts as lagging unless it processes this many times as much data as is written. */
 const LEAD = 4;
 /**
  * A lagging sweep catches up by processing this many rows per row written since its last step,
@@ -83,7 +83,10 @@ export class Sweep {
     return bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
   }
 
-  /** Hashes and deletes rows. Returns false if it gave up; `byIndex` then deletes the rest. */
+  /**
+   * Hashes the rows up to `revision`, and deletes those not in `kept`. Returns false if writes
+   * outran the scan or a row is damaged. The caller then deletes the rest with `byIndex`.
+   */
   async hashing(revision: Revision, kept: KeptRecords, hasher: Hasher, run: Run): Promise<boolean> {
     if (this.#isOutrun) return false;
     const steps = this.#deps.rows.walk(upTo(revision));
@@ -113,8 +116,8 @@ export class Sweep {
   }
 
   /**
-   * Deletes rows by a scan that skips large values. A resumed job needs this, because the index may
-   * no longer list the rows to delete.
+   * Deletes the compacted rows, which it finds by a backend scan that skips large values. A
+   * compaction that was interrupted needs this, because it may have trimmed them from the index.
    */
   async byOutlines(revision: Revision, kept: KeptRecords, run: Run): Promise<void> {
     for await (const step of this.#deps.rows.walk({ ...upTo(revision), outlines: true })) {
@@ -152,7 +155,7 @@ export class Sweep {
       hasher?.add(part);
       for (let at = 0; at < part.length; at++) {
         if (kept.has(part, at)) continue;
-        // A scan that does not hash may omit values, so `delete` must look up size and checksum.
+        // Passing the value saves `delete` a lookup, but only a hashing scan reads every value.
         rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueAt(at));
         this.rowsDeleted++;
       }
@@ -162,7 +165,8 @@ export class Sweep {
   }
 
   /**
-   * Runs `work` in batches of rows. With `yieldToLoop`, for slow work, it also yields mid-batch.
+   * Runs `work` over `length` rows in batches, and pauses after each full batch unless the sweep
+   * lags. If `work` is slow, pass `yieldToLoop` to yield within a batch as well.
    */
   async #inBatches(
     length: number,

@@ -142,7 +142,7 @@ export class Tree {
     return true;
   }
 
-  /** Adds `delta` to the weights on the path to `key`, which must be in the tree. */
+  /** Adds `delta` to the live-key counts from the root down to `key`, which must be in the tree. */
   reweigh(key: string, delta: number): void {
     this.#weight += delta;
     let node = this.#root;

@@ -36,7 +36,8 @@ import type { KvStore } from './store.ts';
 
 export interface WatchSink {
   /**
-   * The approximate size limit of a catch-up batch. By default, a batch is a whole history read.
+   * The approximate maximum bytes of events per `deliver` call while the watcher catches up. By
+   * default, a call has all of the watcher's events from one read of the history.
    */
   readonly catchUpBytesMax?: number | undefined;
   /**
@@ -77,7 +78,10 @@ const ETCD_SYNC_MS = 100;
 const ETCD_QUEUED_MAX = 128;
 /** How much history stays cached while no watcher lags. */
 const IDLE_HISTORY_BYTES_MAX = 1024 * 1024;
-/** The initial `readAtRevision`, which gives a watcher's first history read the maximum length. */
+/**
+ * The initial `readAtRevision`. The length of a history read grows with the watcher's distance from
+ * that revision, so this value makes the first read as long as allowed.
+ */
 const NEVER_READ = Number.NEGATIVE_INFINITY;
 
 export class WatchHub {
@@ -91,8 +95,9 @@ export class WatchHub {
    */
   readonly #lagging = new Map<number, Set<Watcher>>();
   /**
-   * Used only with an `OrderPolicy`: the watchers that wait for etcd's periodic sync, and the
-   * number of responses that each watcher got in the current batch.
+   * These two fields imitate etcd's delivery, and are used only with an `OrderPolicy`. `#unsynced`
+   * has the watchers that wait for the next periodic sync. `#queued` counts the responses that each
+   * watcher got in the current batch.
    */
   readonly #unsynced = new Set<Watcher>();
   readonly #queued = new Map<Watcher, number>();
@@ -218,7 +223,8 @@ export class WatchHub {
         if (watcher.nextRevision > revision) continue;
         // Read the clock rarely, because reading it is expensive compared with one delivery.
         isOver ||= ++reached % WATCHERS_PER_CLOCK_READ === 0 && this.#options.monotonic() >= endsMs;
-        // If a watcher starts mid-batch, leave it to the catch-up, which skips the earlier events.
+        // If time is up, or the watcher's start revision is in the middle of these events, let the
+        // watcher catch up later. Catching up skips the events before its start revision.
         if (isOver || watcher.nextRevision > first) {
           this.#fallBehind(watcher, Math.max(watcher.nextRevision, first));
         } else this.#deliverLive(watcher, own, { first, revision });

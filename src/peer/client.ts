@@ -53,7 +53,7 @@ export interface PeerVersions {
    * `X-Etcd-Joint-Changes` header, so that the response body stays the same as etcd's.
    */
   readonly jointChanges?: boolean;
-  /** The status of the member's v2 store, from `V2_STORE_HEADER`. */
+  /** The status of the member's v2 store, if it has one: `data`, `empty` or `incomplete`. */
   readonly v2Store?: string | undefined;
 }
 
@@ -66,14 +66,14 @@ export interface PeerHash {
   readonly hashRevision: Revision;
 }
 
-/** The requests for a member's view of the cluster. They do not need its cluster ID. */
+/** The requests that ask a peer about its cluster. The caller need not know the cluster ID. */
 export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEnabled'>;
 
 /** The timeout of requests whose caller passes only an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
 /**
- * A pooled connection may have died silently. Giving up before the request timeout lets the caller
- * renew the lease, or ask for its TTL, on a new one.
+ * The timeout of a forwarded lease renewal or TTL query. It is shorter than the request timeout, so
+ * that the caller has time to retry on a new connection if a pooled one has died silently.
  */
 const RENEWAL_TIMEOUT_MS = 4000;
 
@@ -87,8 +87,8 @@ interface PeerRequestOptions {
 }
 
 /**
- * Wraps a request to the member at `url`, so that a test can delay or drop it. A client's call that
- * is forwarded to the leader has a `signal`, and may be held until that is aborted.
+ * Wraps a request to the member at `url`, so that a test can delay or drop it. If the request
+ * forwards a client's call to the leader, the wrapper may delay it until `request.signal` aborts.
  */
 export type AroundRequest = (
   url: string,
@@ -107,7 +107,10 @@ export class PeerClient {
     readonly clock: Pick<Clock, 'every'>;
     readonly dialer?: Dialer;
     readonly around?: AroundRequest | undefined;
-    /** If false, a lease renewal does not time out early on a silent connection, as in etcd. */
+    /**
+     * If false, forwarded lease requests do not get the short `RENEWAL_TIMEOUT_MS`, so they keep
+     * waiting on a silent connection, as etcd's do.
+     */
     readonly followsNewLeader?: boolean;
   }) {
     this.#renewalTimeoutMs =
@@ -137,7 +140,7 @@ export class PeerClient {
     return { server: etcdserver, cluster: etcdcluster, jointChanges, v2Store };
   }
 
-  /** Rejects for members older than etcd 3.5, which do not have this endpoint. */
+  /** Asks whether a downgrade is enabled. Rejects for etcd before 3.5, which lacks the endpoint. */
   async downgradeEnabled(url: string, timeoutMs: number): Promise<boolean> {
     const { body } = await this.#requestOk(url, '/downgrade/enabled', { timeoutMs });
     const text = body.toString();
@@ -158,7 +161,7 @@ export class PeerClient {
   ): Promise<readonly Member[]> {
     const response = await this.#forward(url, `/members/promote/${id}`, {
       headers: token === null ? {} : { Authorization: token },
-      // Promotion is not idempotent, and `exchange` retries only on a connection that was reused.
+      // Promotion is not idempotent, so use a new connection, on which `exchange` never retries.
       connection: 'own',
       signal,
     });
@@ -173,7 +176,10 @@ export class PeerClient {
     return parseMembers(text);
   }
 
-  /** Returns the granted TTL. Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
+  /**
+   * Forwards a lease renewal to the leader at `url`, and returns the granted TTL. Rejects with
+   * `leaseNotFound` or `timeoutWaitAppliedIndex`.
+   */
   async leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number> {
     const request = encode(encodeLeaseKeepAliveRequest, { id });
     const options = { body: request, signal, timeoutMs: this.#renewalTimeoutMs };
@@ -183,7 +189,10 @@ export class PeerClient {
     return response.ttl;
   }
 
-  /** Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
+  /**
+   * Asks the leader at `url` for a lease's TTLs, and for its keys if `keys` is set. Rejects with
+   * `leaseNotFound` or `timeoutWaitAppliedIndex`.
+   */
   async leaseTimeToLive(
     url: string,
     id: LeaseId,
@@ -200,7 +209,10 @@ export class PeerClient {
     return { ttl: response.ttl, grantedTtl: response.grantedTtl, keys: response.keys };
   }
 
-  /** Rejects with `compacted`, `futureRev` or `clusterIdMismatch`. */
+  /**
+   * Asks a member for the hash of its key-value store at `revision`. Rejects with `compacted`,
+   * `futureRev` or `clusterIdMismatch`.
+   */
   async hashKv(
     url: string,
     revision: Revision,

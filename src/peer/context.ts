@@ -47,16 +47,16 @@ export const SOCKET_TIMEOUT_MS = 5000;
 export interface PeerObserver {
   sent(to: MemberId, bytes: number): void;
   sendFailed(to: MemberId): void;
-  /** `from` is 0 for link heartbeats. */
+  /** Counts bytes received from a peer. `from` is 0 for a stream's keep-alive heartbeats. */
   received(from: MemberId, bytes: number): void;
-  /** `from` is the sender's member ID, or its IP address if the ID is unknown. */
+  /** Counts a failed receive. `from` is the sender's member ID, or else its IP address. */
   receiveFailed(from: string): void;
   heartbeatLate(): void;
   /** Reports the smoothed round-trip time, as etcd's prober does. */
   roundTrip(to: MemberId, seconds: number): void;
   activeChanged(peer: MemberId, isActive: boolean): void;
   snapshotSendStarted(to: MemberId): void;
-  /** `seconds` is the duration of the transfer. */
+  /** Records the result of sending a snapshot, and how many seconds the transfer took. */
   snapshotSent(to: MemberId, ok: boolean, seconds: number): void;
   snapshotReceiveStarted(from: MemberId): void;
   snapshotReceived(from: MemberId, ok: boolean, seconds: number): void;

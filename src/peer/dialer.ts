@@ -38,7 +38,7 @@ interface DialerOptions {
   readonly tls?: ClientTls | null;
   /** The source address of outgoing connections. If empty, the system chooses. */
   readonly localAddress?: string;
-  /** Covers the DNS lookup and the TCP handshake. The TLS handshake has its own timeout. */
+  /** The timeout of the DNS lookup and TCP handshake together. The TLS handshake has its own. */
   readonly connectTimeoutMs?: number;
 }
 

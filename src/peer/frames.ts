@@ -25,7 +25,10 @@ export interface FrameEncoder {
   heartbeat(frames: FrameWriter): void;
 }
 
-/** `message` is `null` if its type is unknown or local-only. The receiver drops such a frame. */
+/**
+ * Receives each decoded frame and its size. `message` is `null` if its Raft type is unknown or is
+ * never sent between members. The receiver drops such a frame.
+ */
 export type OnFrame = (message: Message | null, bytes: number) => void;
 
 export interface FrameDecoder {
@@ -182,7 +185,7 @@ export class ByteQueue {
     return value;
   }
 
-  /** Reads a big-endian integer. Values above 2^53 are rounded, but still exceed any limit. */
+  /** Reads a big-endian uint64. A value above 2^53 is rounded, but still fails any size check. */
   u64(): number {
     const first = this.#chunks[0];
     if (first === undefined || first.length - this.#at < 8) return u64At(this.take(8), 0);

@@ -49,7 +49,10 @@ interface RemoteVersions {
   readonly minCluster: Version;
 }
 
-/** Returns `null` if either version is malformed. etcd closes the connection in that case. */
+/**
+ * Parses a peer's server version and minimum cluster version. Returns `null` if either is
+ * malformed, in which case etcd closes the connection.
+ */
 export function remoteVersions(headers: IncomingHttpHeaders): RemoteVersions | null {
   const server = parseVersion(headerOf(headers, 'x-server-version') || DEFAULT_VERSION);
   const minCluster = parseVersion(headerOf(headers, 'x-min-cluster-version') || DEFAULT_VERSION);
@@ -96,7 +99,7 @@ export interface Call {
   readonly peerUrls: readonly string[];
 }
 
-/** Parses the headers of a stream request. Returns `null` for others, which name no recipient. */
+/** Parses a stream request's headers. Returns `null` for other requests, which lack `X-Raft-To`. */
 export function callOf(headers: IncomingHttpHeaders): Call | null {
   const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
   const from = parseHexId(headerOf(headers, 'x-server-from'));

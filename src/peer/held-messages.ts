@@ -14,8 +14,8 @@ import { messageBytesMax } from './frames.ts';
 type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' }>;
 
 /**
- * Held messages are released beyond this size. Merging more gains little, because the entries then
- * cost far more than the overhead of a message.
+ * Delayed messages are sent at once when their total size exceeds this. Merging more gains little,
+ * because the entries then cost far more than the overhead of a message.
  */
 export const HELD_BYTES_MAX = 32 * 1024;
 
@@ -56,7 +56,9 @@ export class HeldMessages {
     this.#stopTimer = clock.every(ms, () => boundary.run('peers', () => this.flush()));
   }
 
-  /** Passes the held messages to the outlet without flushing it. */
+  /**
+   * Moves the delayed messages to the peer's send queue (`#outlet`), without flushing that queue.
+   */
   release(): void {
     const messages = this.#messages;
     if (messages.length === 0) return;

@@ -27,8 +27,8 @@ export class IncomingBody {
   readonly #stop: Stop;
   readonly #chargeMemory: (bytes: number) => void;
   /**
-   * The time of the first tick during the pending read. It is `undefined` before that tick, and
-   * `null` while no read is pending.
+   * When the timeout check first saw the current read waiting for data. It is `undefined` until
+   * that check runs, and `null` while no read is waiting.
    */
   #waitingSinceMs: number | null | undefined = null;
   #chargedBytes = 0;

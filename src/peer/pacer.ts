@@ -20,28 +20,38 @@ import { stampOf } from '../raft/stamps.ts';
 import type { PeerContext } from './context.ts';
 import { HeldMessages, type Outlet } from './held-messages.ts';
 
-/** How long a commit index is held. This adds to the latency of watches on a follower. */
+/**
+ * How long an append that carries only a new commit index waits to be merged with the next entries.
+ * This adds to the latency of watches on a follower.
+ */
 export const HOLD_MS = 2;
 /**
  * For this long after an acknowledgement, its duplicates are dropped. If the first was lost, the
  * leader asks again after its next heartbeat.
  */
 export const DUPLICATE_MS = 20;
-/** The hold time for a spare follower. A stalled quorum delays a round by this much. */
+/**
+ * How long messages are delayed for a spare follower, which is one that the quorum does not need.
+ * If a follower in the quorum stalls, a write or read takes this much longer.
+ */
 export const SPARE_HOLD_MS = 5;
 /**
- * A round is fast if both the time since the previous round and the quorum's latency are below
- * this. Slower rounds would rarely merge within `SPARE_HOLD_MS`.
+ * A round (an append, or a heartbeat that confirms reads) is fast if both the time since the
+ * previous round and the quorum's latency are below this. Slower rounds are not worth delaying,
+ * because the next one would rarely come within `SPARE_HOLD_MS` to be merged.
  */
 export const FAST_MS = 2;
 /**
- * The `writeStreak` needed to hold commit indexes, and the streak of fast rounds needed to treat
- * followers as spare.
+ * Messages are delayed only under sustained load: commit indexes after this many back-to-back
+ * writes, and messages to followers outside the quorum after this many fast rounds.
  */
 export const STREAK_MIN = 8;
-/** Caps the streak of fast rounds. A slow round, as in a GC pause, shortens it by only one. */
+/**
+ * The upper bound of `#roundStreak`, which a fast round raises by one. A slow round, as in a GC
+ * pause, lowers it by only one, so this limits how many slow rounds a streak survives.
+ */
 const STREAK_MAX = 4 * STREAK_MIN;
-/** A gap of this length between two rounds resets the streak. */
+/** A gap of this length between two rounds resets the count of fast rounds to 0. */
 const STREAK_GAP_MS = 10 * HOLD_MS;
 
 type Context = Pick<PeerContext, 'clock' | 'boundary' | 'holdsCommits'>;
@@ -54,13 +64,18 @@ class PeerState {
   readonly held: HeldMessages;
   isVoter = false;
   isSpare = false;
-  /** The round whose response is being timed. `timedSinceMs` is when the pacer got it. */
+  /** The unanswered message used to measure the follower's latency, and when the pacer got it. */
   timed: Round | null = null;
   timedSinceMs = 0;
   latencyMs = Number.POSITIVE_INFINITY;
-  /** When the first commit-only append since the last entries reached the pacer. */
+  /**
+   * When the pacer got the first append without entries after one with entries; null until then.
+   */
   commitSinceMs: number | null = null;
-  /** How many times in a row entries followed a commit-only append within `HOLD_MS`. */
+  /**
+   * The number of back-to-back writes: how many times in a row new entries came within `HOLD_MS` of
+   * an append that carried only a commit index.
+   */
   writeStreak = 0;
   /** The follower has forwarded a proposal, which the next entries should contain. */
   hasProposed = false;
@@ -74,7 +89,7 @@ class PeerState {
   /** The last acknowledgement that was sent, and when. */
   acknowledged: Acknowledgement | null = null;
   acknowledgedMs = 0;
-  /** Whether the held messages go out as soon as clients have their responses. */
+  /** Whether a deferred flush, not a timer, sends the delayed messages, after client responses. */
   isFlushDue = false;
 
   constructor(context: Context, outlet: Outlet) {
@@ -154,8 +169,9 @@ export class Pacer {
   }
 
   /**
-   * Updates the streak and, if it is long enough, marks the followers outside the preferred quorum
-   * as spare. Besides the leader, a quorum needs half of the other voters, rounded up.
+   * Counts fast rounds. After `STREAK_MIN` of them, picks just enough fast followers for a quorum,
+   * and marks the others as spare, so that their messages are delayed. Besides the leader, a quorum
+   * needs half of the other voters, rounded up.
    */
   #chooseSpares(nowMs: number): void {
     let voters = 0;
@@ -217,15 +233,17 @@ export class Pacer {
 
 function isRound(message: Message): message is Round {
   if (message.type === 'app') return message.entries.length > 0;
-  // A heartbeat with a timestamp is never held, because a later one could replace it.
+  // A heartbeat with a timestamp (`raft/stamps.ts`) does not count. A round may be delayed and
+  // replaced by a later one, and the follower would then never echo the timestamp.
   return (
     message.type === 'heartbeat' && message.context.length > 0 && stampOf(message.context) === null
   );
 }
 
 /**
- * Times a round unless an earlier one is being timed. An overdue round may have been lost or
- * merged, so it is abandoned and the follower counts as slow.
+ * Starts to measure the follower's latency with `round`, unless a measurement is running. One that
+ * has run for `FAST_MS` is abandoned, since its message may have been lost or merged, and the
+ * follower then counts as slow.
  */
 function startTiming(lane: PeerState, round: Round, nowMs: number): void {
   if (lane.timed !== null) {
@@ -245,7 +263,10 @@ function respondsTo(round: Round, response: Message): boolean {
   );
 }
 
-/** Prefers followers that need the round anyway, then the current quorum, then low latency. */
+/**
+ * Ranks followers for the quorum that gets messages without delay: first those on which a client
+ * request is waiting, then those already in that quorum, then those with the lowest latency.
+ */
 function byPreference(a: PeerState, b: PeerState): number {
   return +b.isAwaited - +a.isAwaited || +a.isSpare - +b.isSpare || a.latencyMs - b.latencyMs;
 }

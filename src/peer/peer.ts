@@ -67,8 +67,9 @@ export class Peer {
   }
 
   /**
-   * Whether the peer set `PROPOSAL_TERMS_HEADER` on its open message stream. False without a
-   * stream, because a POST may reach a restarted peer that runs another implementation.
+   * Whether the peer promised, when it opened its message stream, to drop proposals meant for
+   * another term (`PROPOSAL_TERMS_HEADER`). False without a stream: messages then go by POST, and
+   * the peer may have restarted as an implementation that makes no such promise.
    */
   checksProposalTerms(): boolean {
     return this.#writers.message.checksProposalTerms();
@@ -185,12 +186,16 @@ export class Peer {
     this.#writers[kind].attach(response, socket);
     if (kind !== 'message') return;
     this.#streamless = 'closed';
-    // Move queued messages to the new stream. In the pipeline they could hang, or be overtaken.
+    // Move the messages that wait for a POST to the new stream. Otherwise they could be stuck
+    // behind a hanging POST, or arrive after newer messages on the stream.
     for (const message of this.#pipeline.takeQueued()) this.send(message);
     this.flush();
   }
 
-  /** Drives timeouts, redials and probes. See `PeerEvents.isLinkSound` for `isLinkSound`. */
+  /**
+   * Drives timeouts, redials and probes. The test kit sets `isLinkSound` if it knows that the link
+   * works. Open streams then send no heartbeats and do not time out.
+   */
   tick(nowMs: number, isLinkSound = false): void {
     if (!isLinkSound) {
       this.#writers.message.tick(nowMs);
@@ -215,7 +220,7 @@ export class Peer {
   }
 }
 
-/** A sender that is not yet in this member's membership. It is reached only by pipeline. */
+/** A peer that has contacted us but is not yet in our member list. It gets messages by POST. */
 export class Remote {
   readonly #context: PeerContext;
   readonly #id: MemberId;
@@ -274,7 +279,7 @@ class Pipeline {
     this.#queue = new PipelineQueue(this.#timeoutMs, () => context.observer.sendFailed(peer.id));
   }
 
-  /** Returns false, and drops the message, if the queue is full. */
+  /** Queues a message to be posted. Returns false, and drops it, if the queue is full. */
   enqueue(message: Message): boolean {
     if (!this.#queue.add(message, this.#context.clock.monotonic())) return false;
     this.#drainQueue();
@@ -322,7 +327,8 @@ class Pipeline {
         path: '/raft',
         headers: { ...requestHeaders(this.#context), 'Content-Type': 'application/protobuf' },
         connection: 'kept',
-        // Safety: the peer may have read a proposal before a reset, and would apply a second copy.
+        // Safety: never retry a proposal. The peer may have read it before the connection was
+        // reset, and it would then be applied twice.
         isAtMostOnce: message.type === 'prop',
         body,
         timeoutMs: this.#timeoutMs,

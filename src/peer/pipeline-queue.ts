@@ -13,16 +13,17 @@ import { REQUEST_TERM } from '../replica/snapshot/snapshot-request.ts';
 import { messageBytesMax } from './frames.ts';
 import { merge } from './held-messages.ts';
 
-/** Entries are joined up to this size, which is that of etcd's largest append. */
+/** Messages with entries are merged up to this size, which is that of etcd's largest append. */
 const JOINED_BYTES_MAX = 1024 * 1024;
 /**
- * A proposal is merged only into one at most this old, because merged proposals expire together.
+ * A new proposal is merged into a queued one only if that has waited less than this. The merged
+ * message expires when the older one would, which shortens the new proposal's time in the queue.
  */
 const JOIN_MS_MAX = 1000;
 
 interface Queued {
   message: Message;
-  /** The sum of `messageBytesMax` of the parts that `message` still holds. */
+  /** An upper bound on the encoded size of `message`, including what was merged into it. */
   bytes: number;
   readonly sinceMs: number;
 }
@@ -39,7 +40,7 @@ export class PipelineQueue {
     this.#onExpired = onExpired;
   }
 
-  /** Returns false, and drops the message, if the queue is full. */
+  /** Queues or merges a message. Returns false, and drops it, if the queue is full. */
   add(message: Message, nowMs: number): boolean {
     if (this.#bytes >= limits.peerPipelineQueueBytesMax) return false;
     const bytes = messageBytesMax(message);
@@ -89,7 +90,8 @@ export class PipelineQueue {
 /** Merges two messages of the same type and sender. Returns `null` if both must be sent. */
 function merged(earlier: Message, later: Message): Message | null {
   if ('term' in earlier && 'term' in later) {
-    // Repair messages (`REQUEST_TERM`) are sent as heartbeat responses, but must not be merged.
+    // A heartbeat response with `REQUEST_TERM` is really a message of a backend repair, such as a
+    // snapshot request, so a later one must not replace it.
     if (earlier.term !== later.term || later.term === REQUEST_TERM) return null;
   }
   if (earlier.type === 'prop' && later.type === 'prop') {
@@ -101,8 +103,8 @@ function merged(earlier: Message, later: Message): Message | null {
     return earlier.index > later.index ? earlier : later;
   }
   switch (later.type) {
-    // A heartbeat's context covers all earlier reads (`raft/reads.ts`), and so does the response to
-    // a member's latest ReadIndex request (`replica/read-barriers.ts`).
+    // For these types, the later message makes the earlier one redundant: confirming the latest
+    // read also confirms all earlier reads (`raft/reads.ts`, `replica/read-barriers.ts`).
     case 'heartbeat':
     case 'heartbeat-resp':
     case 'read-index':

@@ -13,7 +13,7 @@ import { goDuration } from '../go-forms/duration.ts';
 import { type PeerContext, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
 import { exchange, reasonOf } from './exchange.ts';
 
-/** Shorter than the dialer's idle timeout, so that probes reuse their connection. */
+/** The probe interval. It is below the dialer's idle timeout, so probes reuse their connection. */
 const PROBE_MS = 3000;
 const NEW_CONNECTION_MS = 300_000;
 const REPORT_MS = 30_000;
@@ -22,7 +22,10 @@ const CLOCK_DRIFT_MS_MAX = 1000;
 /** The weight of a new sample in the smoothed round-trip time. */
 const ALPHA = 0.125;
 
-/** etcd runs a prober under each name. We report under both, for dashboards and log filters. */
+/**
+ * The names of etcd's two probers. Our one prober reports under both, so that dashboards and log
+ * filters written for etcd work.
+ */
 const ROUND_TRIPPERS = ['ROUND_TRIPPER_SNAPSHOT', 'ROUND_TRIPPER_RAFT_MESSAGE'];
 
 export class Prober {
@@ -50,7 +53,10 @@ export class Prober {
     this.#reportDueMs = this.#probedMs + REPORT_UNHEALTHY_MS;
   }
 
-  /** Probes and reports when due. If the link is known to work, probing stops after a success. */
+  /**
+   * Sends a probe and reports the peer's health, each when due. If the test kit knows that the link
+   * works (`isLinkSound`), probing stops after the first success.
+   */
   tick(nowMs: number, isLinkSound = false): void {
     if (nowMs >= this.#reportDueMs) for (const name of ROUND_TRIPPERS) this.#report(name, nowMs);
     if (isLinkSound && this.#isHealthy) return;

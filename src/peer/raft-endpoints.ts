@@ -36,7 +36,7 @@ const STREAM_PATHS: ReadonlyMap<string, StreamKind> = new Map([
   ['/raft/stream/msgapp', 'msgapp'],
 ]);
 
-/** `path` is the URL path without the query. Rejects only on a bug. */
+/** Routes a request under `/raft` by `path`, which has no query string. Rejects only on a bug. */
 export async function serveRaft(
   transport: Transport,
   path: string,
@@ -193,7 +193,10 @@ function isCompatible(
   return false;
 }
 
-/** Adds the sender as a remote. Returns false for invalid URLs, where etcd's handler panics. */
+/**
+ * Registers the sender's peer URLs, so that we can respond before it is in our member list. Returns
+ * false if the URLs are invalid, which makes etcd's handler panic.
+ */
 function addRemoteFrom(transport: Transport, request: IncomingMessage): boolean {
   const from = headerOf(request.headers, 'x-server-from');
   const urls = headerOf(request.headers, 'x-peerurls');

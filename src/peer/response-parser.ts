@@ -16,7 +16,7 @@ export interface ResponseHead {
 
 export interface ResponseEvents {
   head(head: ResponseHead): void;
-  /** `bytes` aliases the buffer that was passed to `push`. */
+  /** Receives a part of the body. `bytes` shares memory with the buffer passed to `push`. */
   body(bytes: Buffer): void;
   end(): void;
 }

@@ -47,7 +47,10 @@ import {
 import { serveRaft } from './raft-endpoints.ts';
 import type { Transport } from './transport.ts';
 
-/** `api` is `null` while the member repairs its storage. Only Raft traffic is served then. */
+/**
+ * Creates the HTTP server of the peer port. `api` is `null` while the member repairs its storage,
+ * and only Raft traffic is served then.
+ */
 export function createPeerServer(transport: Transport, api: PeerApi | null): Server {
   const { boundary } = transport.context;
   const server = createServer(
@@ -80,8 +83,8 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
     },
   );
   server.maxRequestsPerSocket = 0;
-  // As in etcd, a connection without a request is closed after five seconds. This also limits how
-  // late TCP can deliver a proposal that was posted into a partition.
+  // As in etcd, a connection without a request is closed after five seconds. So a proposal that was
+  // sent on it during a long network partition cannot arrive by TCP retransmission afterwards.
   server.timeout = SOCKET_TIMEOUT_MS;
   return server;
 }
@@ -94,7 +97,7 @@ export interface PeerApi {
   members(): string;
   /** Returns the response body of `/version`. */
   version(): string;
-  /** The value of `V2_STORE_HEADER`. */
+  /** Returns the v2 store's status for `V2_STORE_HEADER`: `data`, `empty` or `incomplete`. */
   v2Store?(): string;
   /** Notes a request for a Raft stream, whether or not it is granted. */
   readonly called?: ((call: Call) => void) | undefined;
@@ -105,18 +108,21 @@ export interface PeerApi {
    * `memberNotLearner`, `learnerNotReady`, or any other error of a promotion.
    */
   promote(id: MemberId, token: string | null): Promise<string>;
-  /** Renews the lease and returns its granted TTL. Rejects as `leaseTimeToLive` does. */
+  /** Renews the lease and returns its granted TTL. It has the same errors as `leaseTimeToLive`. */
   leaseKeepAlive(id: LeaseId): Promise<number>;
-  /** Rejects with `leaseNotFound`, `notPrimaryLessor` or `timeoutWaitAppliedIndex`. */
+  /**
+   * Returns a lease's TTLs, and its keys if `keys` is set. Rejects with `leaseNotFound`,
+   * `notPrimaryLessor` or `timeoutWaitAppliedIndex`.
+   */
   leaseTimeToLive(id: LeaseId, keys: boolean): Promise<LeaseTimes>;
-  /** Rejects with `compacted` or `futureRev`. */
+  /** Hashes the key-value store up to `revision`. Rejects with `compacted` or `futureRev`. */
   hashKv(revision: Revision): Promise<HashKVResponse>;
-  /** Rejects as a linearizable read does. */
+  /** Whether a downgrade is enabled. This is a linearizable read, so it fails without a quorum. */
   downgradeEnabled(): Promise<boolean>;
 }
 
 export interface LeaseTimes {
-  /** Seconds left. */
+  /** The number of seconds until the lease expires. */
   readonly ttl: number;
   readonly grantedTtl: number;
   readonly keys: readonly Key[];
@@ -144,7 +150,7 @@ const ENDPOINTS: ReadonlyMap<string, Serve> = new Map<string, Serve>([
 ]);
 const PROMOTE_PREFIX = '/members/promote/';
 
-/** `path` is the URL path without the query. Rejects only on a bug. */
+/** Routes a non-Raft request by `path`, which has no query string. Rejects only on a bug. */
 async function serveApi(
   deps: ApiDeps,
   path: string,
@@ -259,7 +265,7 @@ const EMPTY_HEADER = {
 };
 const PROTOBUF_TYPE = 'application/protobuf';
 
-/** Returns `null` if the request is invalid, after sending the error response. */
+/** Reads and decodes a lease request. If it is invalid, sends an error and returns `null`. */
 async function readLeaseRequest<T>(
   { transport }: ApiDeps,
   request: IncomingMessage,
@@ -371,7 +377,7 @@ function setClusterIdHeader({ clusterId }: PeerApi, response: ServerResponse): v
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
 }
 
-/** Returns an `EtcdError`, and rethrows any other error, which indicates a bug. */
+/** Returns `error` if it is an `EtcdError`. Any other error indicates a bug, and is rethrown. */
 function asEtcdError(error: unknown): EtcdError {
   if (error instanceof EtcdError) return error;
   throw error;

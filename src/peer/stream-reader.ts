@@ -79,7 +79,10 @@ export class StreamReader {
     return this.#attempt?.isEstablished !== true || this.#attempt.deadlineMs < untilMs;
   }
 
-  /** Redials or times out. A link known to work has no heartbeats, so ticks extend its deadline. */
+  /**
+   * Redials a closed stream, or times out a silent one. `isLinkSound` means that the test kit knows
+   * that the link works. The peer then sends no heartbeats, so an open stream never times out.
+   */
   tick(nowMs: number, isLinkSound: boolean): void {
     const attempt = this.#attempt;
     if (attempt === null) this.#maybeDial(nowMs);
@@ -140,7 +143,8 @@ export class StreamReader {
             boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), onError),
           end: () => boundary.call('peers', () => parser.close(), onError),
           failed: (reason, isByPeer) => {
-            // A proxy in front of a dead member accepts the connection, and then closes it.
+            // A close without a response counts as a refused dial, because a proxy in front of a
+            // dead member accepts the connection and then closes it.
             if (isByPeer && attempt === this.#attempt && !attempt.hasResponse) this.#dialed(true);
             this.#fail(attempt, reason);
           },

@@ -17,14 +17,18 @@ interface StreamEvents {
   /** The peer has closed the connection. `failed` follows. */
   end(): void;
   /**
-   * May be called repeatedly. `isByPeer` means the peer refused, reset or closed the connection.
+   * Called when the connection fails or closes, possibly more than once. `isByPeer` means that the
+   * peer refused, reset or closed it.
    */
   failed(reason: string, isByPeer: boolean): void;
 }
 
 const READ_BYTES = 64 * 1024;
 
-/** Returns a function that closes the connection. Throws for an invalid URL or header. */
+/**
+ * Sends the GET request for a stream, and returns a function that closes its connection. Throws for
+ * an invalid URL or header.
+ */
 export function requestStream(
   dialer: Dialer,
   { url, path, headers }: Pick<DialOptions, 'url' | 'path' | 'headers'>,

@@ -25,7 +25,7 @@ import {
 } from './frames.ts';
 import { headerOf, PROPOSAL_TERMS_HEADER } from './headers.ts';
 
-/** etcd's names, for log lines. */
+/** The name that etcd's log lines use for each kind of stream. */
 export const STREAM_NAMES: Readonly<Record<StreamKind, string>> = {
   message: 'stream Message',
   msgapp: 'stream MsgApp v2',
@@ -34,8 +34,9 @@ export const STREAM_NAMES: Readonly<Record<StreamKind, string>> = {
 const HEARTBEAT_MS = SOCKET_TIMEOUT_MS / 3;
 const HEARTBEAT_BYTES_MAX = 16;
 /**
- * A write of up to this size to an idle socket gets no callback, for which Node would schedule a
- * tick. Such a write cannot fill the socket, so no queued message waits for it to complete.
+ * A write of up to this size to an idle socket is made without a callback, which saves a
+ * `process.nextTick`. The callback would resume sending after backpressure, but so small a write
+ * cannot fill the socket's buffer.
  */
 const SHORT_WRITE_BYTES_MAX = 4096;
 const CLOSED = 'connection closed by the remote';
@@ -66,14 +67,15 @@ export class StreamWriter {
     this.#status = status;
   }
 
-  /** False as soon as the peer has closed the connection, which is before its 'close' event. */
+  /** Whether the stream has a writable socket. It turns false before the socket's 'close' event. */
   get isAttached(): boolean {
     return this.#connection?.socket.writable === true;
   }
 
   /**
-   * Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. If that has
-   * closed, this reports the failure first, so that the caller posts no write to a dead leader.
+   * Whether the peer promised, when it opened this connection, to drop proposals meant for another
+   * term (`PROPOSAL_TERMS_HEADER`). If the socket has just closed, this method first reports the
+   * failure, so that the caller does not forward a write to a dead leader.
    */
   checksProposalTerms(): boolean {
     if (this.#connection !== null && !this.isAttached) this.#fail('write', CLOSED);
@@ -105,7 +107,7 @@ export class StreamWriter {
     log.info('established TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** Returns false, and drops the message, if the queue is full. */
+  /** Queues a message until `flush`. Returns false, and drops it, if the queue is full. */
   enqueue(message: Message): boolean {
     if (this.#queue.length >= limits.peerStreamQueueMax) return false;
     if (this.#queuedBytes >= limits.peerStreamQueueBytesMax) return false;

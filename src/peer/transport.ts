@@ -45,11 +45,12 @@ interface TransportOptions {
   readonly onRemote?: ((id: MemberId, urls: readonly string[]) => void) | undefined;
 }
 
-/** Half of the redial interval, which is the shortest interval that ticks drive. */
+/** The interval of the transport's timer: half of the redial interval, its shortest deadline. */
 const TICK_MS = 50;
 /**
  * The tick interval while no peer is being dialed or removed, no stream is about to time out and no
- * body is in transfer. It saves CPU time, and all remaining intervals are longer than a second.
+ * body is in transfer. Slow ticks save CPU time, and suffice for heartbeats and probes, whose
+ * intervals exceed a second.
  */
 const IDLE_TICK_MS = 500;
 /** How long the outbound streams to a removed member stay open for its last messages. */
@@ -120,7 +121,7 @@ export class Transport implements Peers {
     this.#tickEvery(isIdle ? IDLE_TICK_MS : TICK_MS);
   }
 
-  /** `null` before `start` and after `close`. */
+  /** The callbacks that were passed to `start`; `null` before `start` and after `close`. */
   get events(): PeerEvents | null {
     return this.#events;
   }
@@ -322,7 +323,7 @@ export class Transport implements Peers {
     }
   }
 
-  /** Reports an unreachable peer in a microtask, once for all failures until then. */
+  /** Reports an unreachable peer in a microtask, so that a burst of failures yields one report. */
   #reportUnreachable(id: MemberId): void {
     if (this.#unreachableIds.size === 0) microtask(() => this.#flushUnreachable());
     this.#unreachableIds.add(id);
@@ -369,7 +370,8 @@ export class HeartbeatWatch {
   /** Records a heartbeat. Returns how many milliseconds late it is, or 0 if it is on time. */
   sent({ to, term }: Heartbeat, nowMs: number): number {
     if (term !== this.#term) {
-      // This member may not have led between the two terms, so the gap does not count as lateness.
+      // Forget the previous term's heartbeats. This member may have been a follower since, so the
+      // time without heartbeats is no sign of overload.
       this.#term = term;
       this.#sentMs.clear();
     }

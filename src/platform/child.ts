@@ -27,7 +27,7 @@ export function runChild(
   stop?.addEventListener('abort', () => child?.kill('SIGTERM'));
   process.on('SIGTERM', () => child?.kill('SIGTERM'));
   onPrivateInterrupt(() => child?.kill('SIGINT'));
-  // Node throws some errors of a spawn, and emits the others.
+  // `spawn` throws some errors and emits others. Inside the promise, both become a rejection.
   return new Promise<number>((resolve, reject) => {
     child = spawn(program, args, { stdio: 'inherit', env });
     child.on('error', reject).on('exit', (code, signal) => {
@@ -42,8 +42,8 @@ export function runChild(
 }
 
 /**
- * Whether `program` failed to start because it does not exist. The search of the PATH also fails
- * with EACCES if it passed an unreadable directory, and with ENOTDIR if it ended at a file.
+ * Whether `program` failed to start because it does not exist. Besides ENOENT, a missing program
+ * can cause EACCES if PATH has an unreadable directory, or ENOTDIR if PATH's last entry is a file.
  */
 export function isProgramMissing(
   program: string,

@@ -23,7 +23,7 @@ export function timerMs(ms: number): number {
   return Math.min(Math.max(0, Math.ceil(ms)), TIMER_MS_MAX);
 }
 
-/** `AbortSignal.timeout` for any duration. */
+/** Like `AbortSignal.timeout`, but rounds and clamps `ms` to a delay that Node accepts. */
 export function timeoutSignal(ms: number): AbortSignal {
   return AbortSignal.timeout(timerMs(ms));
 }
@@ -120,7 +120,8 @@ function scheduleResume(): void {
 
 function resumeFirst(): void {
   yieldQueue.shift()?.();
-  // Wait for this step and its microtasks, which may build the response and so use up time.
+  // Check the time budget for the next task only after this task's microtasks have run, because
+  // they may use up the budget, for example by building a response.
   afterPromises(resumeNext);
 }
 
@@ -130,5 +131,5 @@ function resumeNext(): void {
   else scheduleResume();
 }
 
-/** The fair queue for parse time, shared by all client and peer connections. */
+/** Shares the event loop's time for parsing input fairly among all client and peer connections. */
 export const fairQueue = new FairQueue(systemClock);

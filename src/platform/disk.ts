@@ -18,7 +18,10 @@ import type { Log } from '../log/log.ts';
 const FILE_MODE = 0o600;
 const DIR_MODE = 0o700;
 const FLAGS: Readonly<Record<OpenMode, string>> = { read: 'r', write: 'r+', create: 'wx+' };
-/** Preallocation syncs in small steps, so a concurrent append's sync has few zeros to write. */
+/**
+ * Preallocation writes and syncs this many zeros at a time. The step is small because the fsync of
+ * a concurrent append must also write out the file's unsynced zeros.
+ */
 const ALLOCATE_STEP_BYTES = 256 * 1024;
 /** Allocated once, because every new buffer brings V8's next full collection closer. */
 const ZEROS = Buffer.alloc(ALLOCATE_STEP_BYTES);
@@ -72,7 +75,10 @@ function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
   };
 }
 
-/** Node's recursive mkdir loops forever on a file system that refuses directories, like /proc. */
+/**
+ * Creates a directory and its parents. Node's recursive mkdir is avoided because it loops forever
+ * on a file system that refuses new directories, like /proc.
+ */
 function makeDirs(path: string): void {
   if (isDir(path)) return;
   const parent = dirname(path);
@@ -161,8 +167,8 @@ class SystemFile implements DiskFile {
   }
 
   /**
-   * Zeros are really written: Node has no fallocate, and space from ftruncate makes every sync that
-   * first touches a block pay for its allocation (`docs/decisions/0002-wal-sync.md`).
+   * Extends the file to `size` by writing zeros. Node has no fallocate, and ftruncate allocates no
+   * blocks, so later syncs would have to allocate them (`docs/decisions/0002-wal-sync.md`).
    */
   async allocate(size: number): Promise<void> {
     assert(this.#zeroingFrom === Number.POSITIVE_INFINITY, 'one allocation at a time');
@@ -203,7 +209,7 @@ const KINDS = [
   ['t', 0o1000, 0o1000],
 ] as const;
 
-/** Throws an error with Go's text if the directory cannot be created or written. */
+/** Creates `dir` if it is missing, and checks that it is writable. Errors have Go's text. */
 export function touchDir(dir: string, log: Log): void {
   const mode = modeOf(dir);
   if (mode === null) {

@@ -27,7 +27,7 @@ const isBlackHole = ({ kind }: Rule): boolean => kind === 'black hole';
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 const QUEUED_CHUNKS_MAX = 4096;
 
-/** The proxy's sockets do not keep the process alive. */
+/** A TCP proxy that injects network faults. Its sockets do not keep the process alive. */
 export class FaultProxy {
   readonly #clock: Clock;
   readonly #host: string;
@@ -60,12 +60,12 @@ export class FaultProxy {
     await once(server.listen(port, this.#host).unref(), 'listening');
     // A failed accept affects one connection, which its client retries.
     server.on('error', () => undefined);
-    // A certificate issued for "localhost" must still match.
+    // Keep the name "localhost" in the proxy's URL, so that a server certificate for it matches.
     const host = url.host === 'localhost' && this.#host === '127.0.0.1' ? url.host : this.#host;
     return `${url.secure ? 'https' : 'http'}://${host}:${(server.address() as AddressInfo).port}`;
   }
 
-  /** Closes open connections, and new ones as they arrive. Each connection is a hit. */
+  /** Closes open connections, and new ones as they arrive. The fault's `hits` counts them. */
   cut(): Fault {
     this.#checkOpen();
     const fault = this.#faults.add({ kind: 'cut', delayMs: 0 });
@@ -74,15 +74,15 @@ export class FaultProxy {
     return fault;
   }
 
-  /** Delays traffic by `duration` in each direction. Each chunk of data is a hit. */
+  /** Delays traffic by `duration` in each direction. The fault's `hits` counts delayed chunks. */
   delay(duration: string | number): Fault {
     this.#checkOpen();
     return this.#faults.add({ kind: 'delay', delayMs: delayOf(duration) });
   }
 
   /**
-   * Connections stay open, but nothing arrives. Held data is delivered when the fault is cleared,
-   * as TCP would retransmit it. Each chunk of data is a hit.
+   * Holds back all data while connections stay open. The data is delivered when the fault is
+   * cleared, as TCP would retransmit it. The fault's `hits` counts the chunks held back.
    */
   blackHole(): Fault {
     this.#checkOpen();
@@ -90,8 +90,8 @@ export class FaultProxy {
   }
 
   /**
-   * The open connections lose all traffic from now on, and neither side is told, while new ones
-   * work. Clearing the fault closes them. Each chunk of data is a hit.
+   * Silently drops all traffic of the connections that are open now. New connections work. Clearing
+   * the fault closes the silenced ones. The fault's `hits` counts the dropped chunks.
    */
   silenceConnections(): Fault {
     this.#checkOpen();
@@ -105,8 +105,9 @@ export class FaultProxy {
   }
 
   /**
-   * Whether the client that the server at `targets` sees at `address` (`host:port`) is this proxy.
-   * The server matters because connections to different servers can have the same local port.
+   * Whether this proxy has a connection from the source `address` (`host:port`) to one of
+   * `targets`. The target matters because connections to different servers can have the same local
+   * port.
    */
   carries(address: string, targets: readonly string[]): boolean {
     for (const each of this.#outgoing) {

@@ -26,7 +26,7 @@ const classOf = (result: Labelled): string =>
 export const badgeOf = (result: Labelled): Markup =>
   html`<b class="badge ${classOf(result)}">${labelOf(result)}</b>`;
 
-/** The expectations with their notes, and what each kind of client saw. */
+/** Renders a table of the expectations' results, and a summary for each kind of client. */
 export function checksOf({ checks, verdict }: Result, prefix: string): Markup {
   const list = (items: readonly string[]) =>
     items.length === 0 ? '' : html`<ul class="note">${items.map((one) => html`<li>${one}`)}</ul>`;

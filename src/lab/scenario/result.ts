@@ -9,14 +9,14 @@ import type { Finding } from './expectations.ts';
 import { escaped } from './markup.ts';
 import type { Line } from './source.ts';
 
-/** An expectation, or an `until` step that timed out. */
+/** The result of one of a scenario's expectations, or of an `until` step that timed out. */
 export interface Check extends Line, Finding {
   readonly notes?: readonly string[];
-  /** Only for `check`: the assumptions behind this result that the lab could not verify. */
+  /** The assumptions behind this result that the lab could not verify (`check` command only). */
   readonly conditions?: readonly string[];
   /** The ID of each of `conditions`, for `--accept`. */
   readonly conditionIds?: readonly string[];
-  /** Only for `check`: the defects found in the files that make this result fail. */
+  /** The defects in the user's configuration files that fail this result (`check` command only). */
   readonly defects?: readonly string[];
   /** The status that the run observed, if `defects` or `conditions` changed `status` to failed. */
   readonly labStatus?: Finding['status'];
@@ -39,9 +39,9 @@ export interface Result {
   readonly startedAt: string;
   readonly durationMs: number;
   readonly checks: readonly Check[];
-  /** The steps that began, on the record's clock. */
+  /** The steps that were started, each with its start in milliseconds since the probes began. */
   readonly steps: readonly (Line & { readonly atMs: number })[];
-  /** Null if the lab did not start. */
+  /** The lab's program versions, configuration changes and settings; null if it did not start. */
   readonly lab: (Pick<Session, 'versions' | 'changes'> & { readonly settings: Settings }) | null;
   readonly verdict: Verdict | null;
   readonly record: LabRecord | null;

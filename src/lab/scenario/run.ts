@@ -14,7 +14,7 @@ import type { Check, Result } from './result.ts';
 import type { Scenario } from './scenario.ts';
 
 const POLL_MS = 100;
-/** The lab writes for this long before the first step, so that there are rows to lose. */
+/** The lab writes test rows for this long before the first step, so that data loss can show. */
 const WARM_UP_MS = 1000;
 const FIRST_WRITE_MS_MAX = 120_000;
 
@@ -42,7 +42,8 @@ export async function play(
     for (const deadline = lab.now() + withinMs; ; await sleep(POLL_MS)) {
       if (!condition(lab.record, action, lab.now())) {
         if (lab.now() > deadline) return false;
-        // `healthy` counts only once the cluster has had time to notice the latest fault.
+        // A cluster still looks healthy right after a fault, so accept `healthy` only once the
+        // latest fault has had time to cause a failover.
       } else if (condition !== isHealthy || lab.unwatchedMs() === 0) return true;
     }
   }

@@ -88,7 +88,8 @@ function optionsIn(source: Source, flags: Options): Options {
   const given = source.mapping(['lab'], Object.keys(LAB_KEYS));
   let options = flags;
   for (const [key, read] of Object.entries(LAB_KEYS)) {
-    // `--config` replaces the scenario's `config` entirely, which could otherwise mask a defect.
+    // With `--config`, ignore the scenario's own `config`. Merging the two could override, and so
+    // hide, a bad setting in the user's file.
     if (!(key in given) || (key === 'config' && flags.config !== undefined)) continue;
     source.read(['lab', key], (value) => {
       options = { ...read(value, dirname(source.file.name)), ...options };
@@ -121,7 +122,10 @@ function instructionOf(text: string, options: Options): Instruction {
   return { until: must(CONDITIONS[name], 'a known condition'), withinMs: timeOf(time) };
 }
 
-/** Refuses a fault as the last step: the verdict would precede the expiry of the leader key. */
+/**
+ * Throws if the last step injects a fault without a duration. The scenario would then be evaluated
+ * before Patroni's leader key expires, and so before any failover.
+ */
 function checkLast(step: Instruction | undefined): void {
   if (step === undefined || !('action' in step) || step.action.forMs !== undefined) return;
   if (actionOf(step.action.action).inject === undefined) return;

@@ -20,7 +20,7 @@ export class Source {
 
   constructor(file: TextFile) {
     this.file = file;
-    // Called only for its syntax error messages. The version is 1.1, as in Patroni.
+    // This first parse is only for its syntax error messages. Patroni also reads YAML 1.1.
     parseYaml(file, '1.1');
     this.#document = yaml().parseDocument(file.text, { version: '1.1', prettyErrors: false });
     const [error] = this.#document.errors;

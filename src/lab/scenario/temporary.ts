@@ -21,7 +21,7 @@ for _ in $(seq 60); do ls "$1"/lab/*/data/postmaster.pid || break; sleep 1; done
 for _ in 1 2 3; do sleep 1; rm -rf "$1"; done`;
 
 export interface Surroundings {
-  /** The start of the paths to which the logs are copied. */
+  /** The path prefix for the copies of the lab's logs. Each log's file name is appended to it. */
   readonly logPrefix: string;
   /** Where the temporary directory is made. The default is that of the system. */
   readonly tmp?: string | undefined;
@@ -29,7 +29,10 @@ export interface Surroundings {
   readonly signal: AbortSignal;
 }
 
-/** Starts a lab, and stops it after `work`. Without `dir`, only its logs are kept. */
+/**
+ * Starts a lab, runs `work` and stops the lab. Without `options.dir`, the lab runs in a temporary
+ * directory, of which only the logs are kept.
+ */
 export function withLab(
   options: Partial<LabOptions>,
   around: Surroundings,
@@ -46,7 +49,10 @@ export function withLab(
   });
 }
 
-/** Runs `work` in `given` or a temporary directory. Errors name the kept copies of the logs. */
+/**
+ * Runs `work` in the directory `given`, or else in a temporary one. Its logs are then copied to
+ * `logPrefix`, and log paths in an error's message are replaced with those of the copies.
+ */
 export function withDirectory(
   given: string | undefined,
   { logPrefix, tmp = tmpdir() }: Surroundings,
