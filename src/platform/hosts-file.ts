@@ -7,7 +7,7 @@ import { isIP } from 'node:net';
 
 /** Limit: the number of cached results, since any remote address can cause a reverse lookup. */
 const RESULTS_MAX = 1000;
-/** Windows and minimal container images do not list localhost. */
+/** The addresses of localhost if the hosts file omits it, as on Windows and in minimal images. */
 const LOOPBACK = ['127.0.0.1', '::1'];
 
 export class HostsFile {

@@ -84,7 +84,7 @@ function lookupError(name: string, resolver: Resolver, error: unknown): Error {
 // The default host is the address of the default route's interface. etcd queries netlink; we read
 // the same routing table from /proc.
 
-/** What `defaultHost` needs from the system. Its functions throw as those of Node do. */
+/** The system access that `defaultHost` needs. Both functions may throw Node's system errors. */
 export interface Routes {
   readonly platform: string;
   readonly arch: string;
@@ -129,7 +129,10 @@ function thisMachine(): Routes {
   };
 }
 
-/** Returns '' if the file is missing, as in a sandbox or a kernel without the protocol. */
+/**
+ * Reads a routing table from /proc. Returns '' if the file cannot be read, as in a sandbox or on a
+ * kernel without IPv6.
+ */
 function textOf({ readFile }: Routes, path: string): string {
   try {
     return readFile(path);
@@ -138,7 +141,10 @@ function textOf({ readFile }: Routes, path: string): string {
   }
 }
 
-/** etcd: the last default route wins. Columns: name, destination, …, mask. */
+/**
+ * Returns the interface of the default route in /proc/net/route, whose columns 0, 1 and 7 are the
+ * interface, destination and mask. etcd: the last default route wins.
+ */
 function interfaceV4(table: string): string | null {
   let name: string | null = null;
   for (const line of table.split('\n')) {
@@ -149,7 +155,10 @@ function interfaceV4(table: string): string | null {
   return name;
 }
 
-/** Columns: destination, prefix length, …, flags, name. */
+/**
+ * Returns the interface of the last usable default route in /proc/net/ipv6_route, whose columns 0,
+ * 1, 8 and 9 are the destination, prefix length, flags and interface.
+ */
 function interfaceV6(table: string): string | null {
   let name: string | null = null;
   for (const line of table.split('\n')) {

@@ -29,7 +29,7 @@ export function proxyFor(
   const variable = (name: string): string => env[name] || env[name.toLowerCase()] || '';
   const text = variable(protocol === 'http' ? 'HTTP_PROXY' : 'HTTPS_PROXY');
   if (text === '') return null;
-  // In a CGI program, the request's Proxy header sets HTTP_PROXY.
+  // Under CGI, HTTP_PROXY cannot be trusted: a remote client can set it by sending a Proxy header.
   if (protocol === 'http' && env['REQUEST_METHOD'])
     throw new Error('refusing to use HTTP_PROXY value in CGI environment');
   const exempt = ['127.0.0.0/8', '::1', ...variable('NO_PROXY').toLowerCase().split(',')];
@@ -55,7 +55,10 @@ export function addressOf(url: URL, defaultPort = url.protocol === 'https:' ? 44
   return { host: url.hostname.replace(/^\[|\]$/g, ''), port: Number(url.port || defaultPort) };
 }
 
-/** An entry is `*`, a CIDR block, or an address or a domain with an optional port. */
+/**
+ * Whether a NO_PROXY entry covers the address. An entry is `*`, a CIDR block, or an IP address or
+ * domain with an optional port.
+ */
 function matches(entry: string, { host, port }: Address): boolean {
   if (entry === '*') return true;
   const [, network = '', bits] = /^(.*)\/(\d+)$/.exec(entry) ?? [];

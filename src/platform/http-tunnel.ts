@@ -36,7 +36,7 @@ export async function routeTo(
   return { headers, socket: await openTunnel(proxy, `${url.hostname}:${target.port}`, options) };
 }
 
-/** The options of a plain HTTP request for `to`, a host and port, that the proxy forwards. */
+/** Returns the options that send a plain HTTP request through `proxy` to `to`, a `host:port`. */
 export function forwardedBy(proxy: HttpProxy, to: string, path: string, headers: Headers): Route {
   checkScheme(proxy);
   return {

@@ -53,7 +53,10 @@ class FileNode {
   durableSize = 0;
   /** The durable content of each block that has changed since its last sync. */
   readonly undo: Map<number, Buffer> = new Map();
-  /** Dirty blocks of a failed sync. As on Linux, later syncs skip them unless rewritten. */
+  /**
+   * The blocks that were dirty when a sync failed. As on Linux, later syncs do not make them
+   * durable unless they are written again.
+   */
   readonly #failedBlocks = new Set<number>();
 
   copy(): FileNode {
@@ -156,7 +159,7 @@ export class MemoryDisk implements Disk {
     this.#root = root;
   }
 
-  /** Another disk with the same content, synced or not. */
+  /** Returns an independent copy of this disk, including its unsynced changes. */
   copy(): MemoryDisk {
     const copies = new Map<Node, Node>();
     const copyOf: CopyOf = (node) => {
@@ -177,8 +180,8 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Simulates a power loss. `survives` decides for each unsynced block and directory. The device
-   * writes `blockBytes` atomically, which must divide `BLOCK_BYTES`.
+   * Simulates a power loss. `survives` decides whether each unsynced block or directory keeps its
+   * changes. `blockBytes` is the size of the device's atomic writes, and must divide `BLOCK_BYTES`.
    */
   crash(survives: (what: Unsynced) => boolean, blockBytes: number = BLOCK_BYTES): void {
     assert(BLOCK_BYTES % blockBytes === 0, 'a page consists of whole blocks');

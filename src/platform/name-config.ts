@@ -9,7 +9,9 @@ export interface NameConfig {
   readonly search: readonly string[];
   /** A name with at least this many dots is tried as it is before the search domains. */
   readonly ndots: number;
-  /** The system may know names that are neither in the hosts file nor in DNS. */
+  /**
+   * Whether the system may resolve names by means other than the hosts file and DNS, such as mDNS.
+   */
   readonly hasOtherSources: boolean;
 }
 
@@ -47,7 +49,7 @@ function wordsOf(text: string): string[] {
   return text.match(/\S+/g) ?? [];
 }
 
-/** The names to query, in the order of resolv.conf(5). */
+/** Returns `name` with and without each search domain, in the query order of resolv.conf(5). */
 export function searchNames(name: string, { search, ndots }: NameConfig): string[] {
   if (name.endsWith('.')) return [name];
   const expanded = search.map((domain) => `${name}.${domain}`);

@@ -11,9 +11,9 @@ import { lookup, lookupService, Resolver } from 'node:dns/promises';
 import { isIP, type LookupFunction } from 'node:net';
 import { type NameConfig, searchNames, systemNameConfig } from './name-config.ts';
 
-/** How long the system's resolver may take before the direct lookup starts beside it. */
+/** How long the system's resolver may take before a direct DNS query is started in parallel. */
 const HEAD_START_MS = 100;
-/** Limit: distinct names that wait for the system's resolver. */
+/** Limit: the number of names queued for the system's resolver. Further ones go straight to DNS. */
 const SYSTEM_QUEUE_MAX = 64;
 
 type Found = Promise<readonly string[]>;
@@ -46,7 +46,7 @@ export class NameLookup {
     return found.toSorted((a, b) => isIP(a) - isIP(b));
   }
 
-  /** Reverse lookup. */
+  /** Returns the host names of an IP address (a reverse lookup). */
   async names(address: string): Found {
     const listed = this.#sources.config().hosts.names(address);
     if (listed.length > 0) return listed;

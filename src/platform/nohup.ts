@@ -11,9 +11,12 @@ export function honorNohup(): void {
   if (process.platform !== 'win32' && looksLikeNohup()) process.on('SIGHUP', () => undefined);
 }
 
-/** Output to a supervisor's socket or pipe does not count, so SIGHUP stays fatal, as in etcd. */
+/**
+ * Whether the standard streams are redirected as nohup would leave them. Output to a supervisor's
+ * socket or pipe is not taken for nohup, so SIGHUP still kills a supervised member, as in etcd.
+ */
 function looksLikeNohup(): boolean {
-  // Only GNU's nohup redirects standard input as well.
+  // Every nohup redirects stdout and stderr away from the terminal. GNU's also redirects stdin.
   const redirected = process.platform === 'linux' ? [0, 1, 2] : [1, 2];
   if (redirected.some(isatty)) return false;
   const output = fstatSync(1);

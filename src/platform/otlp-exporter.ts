@@ -14,7 +14,7 @@ export interface SpanExporter {
   close(): void;
 }
 
-/** `address` is host and port. Nothing is opened before the first export. */
+/** Creates an exporter to the collector at `address` (`host:port`). It connects on first use. */
 export function createOtlpExporter(address: string, timeoutMs: number): SpanExporter {
   let session: ClientHttp2Session | null = null;
   const open = async (): Promise<ClientHttp2Session> => {

@@ -26,7 +26,10 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Aborts when standard input is a pipe and is closed. This works through `npx` and shells. */
+/**
+ * Returns a signal that aborts when standard input, if it is a pipe or socket, is closed. This
+ * detects the exit of the program at the other end, even with `npx` or a shell in between.
+ */
 export function inputClosed(): AbortSignal {
   const closed = new AbortController();
   const input = fstatSync(0);

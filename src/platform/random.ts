@@ -67,7 +67,10 @@ function rotate(value: number, bits: number): number {
   return (value << bits) | (value >>> (32 - bits));
 }
 
-/** The `step`-th output of splitmix64; the two words taken are not both zero for any seed. */
+/**
+ * Returns the `step`-th output of splitmix64. Outputs 1 and 2 are never both zero, so they can seed
+ * xoshiro, whose state must not be all zeros.
+ */
 function splitmix(seed: bigint, step: bigint): bigint {
   let z = BigInt.asUintN(64, seed + step * GOLDEN_GAMMA);
   z = BigInt.asUintN(64, (z ^ (z >> 30n)) * 0xbf58_476d_1ce4_e5b9n);

@@ -16,14 +16,18 @@ import { drainQueues } from '../log/write-queue.ts';
 
 /** The shutdown signals, with Go's names for them. */
 const STOPPING = { SIGTERM: 'terminated', SIGINT: 'interrupt' } as const;
-/** etcd: Go's exit code on SIGQUIT, and on a fatal signal that cannot kill PID 1. */
+/**
+ * etcd: a Go program exits with this code on SIGQUIT. As PID 1, it also does so on a signal that
+ * would kill any other process.
+ */
 const EXIT_GO = 2;
 
 type StopSignal = keyof typeof STOPPING;
 
 /** Installs the signal handlers for startup. Call it before anything else. */
 export function prepareForSignals(): void {
-  // etcd: ignores these. Node would start its inspector on SIGUSR1 and exit on SIGUSR2.
+  // etcd: SIGUSR1 and SIGUSR2 are ignored. By default, Node would start its inspector on the first
+  // and exit on the second.
   for (const signal of ['SIGUSR1', 'SIGUSR2'] as const) process.on(signal, () => undefined);
   process.on('SIGQUIT', () => process.exit(EXIT_GO));
   if (process.pid !== 1) return;
@@ -64,7 +68,10 @@ function exitBySignal(signal: StopSignal): void {
 export interface Launched {
   /** The path by which the program was invoked, for the log. */
   readonly program: string;
-  /** Descriptors of connected datagram sockets; `null` if the launcher opened none. */
+  /**
+   * The descriptors of the datagram sockets connected to systemd's notification service and to its
+   * journal. Each is `null` if the launcher did not open it.
+   */
   readonly notify: number | null;
   readonly journal: number | null;
 }
@@ -83,7 +90,7 @@ function nameProcess(): void {
   try {
     writeFileSync('/proc/self/comm', 'etcd');
   } catch {
-    // A sandbox can make /proc read-only, and the member works under any name.
+    // Ignore the failure: a sandbox can make /proc read-only, and the process name is cosmetic.
   }
 }
 
@@ -121,12 +128,16 @@ const EXTEND_EVERY_MS = 2000;
 
 /**
  * Reports a member's startup to systemd. Progress extends the start timeout, so that systemd does
- * not restart a long catch-up. A member that only waits times out; `systemctl status` shows why.
+ * not restart a member during a long catch-up. A member that makes no progress does time out, and
+ * `systemctl status` shows what it is waiting for.
  */
 export class StartupReport implements StartupObserver {
   readonly #socket: number | null;
   readonly #log: Log;
-  /** The messages are sent one after the other, because each may need a process of its own. */
+  /**
+   * Resolves when all queued messages have been sent to systemd. They are sent one at a time,
+   * because each may start a `systemd-notify` process.
+   */
   #sending: Promise<void> = Promise.resolve();
   #extendedMs = performance.now();
   #status = '';
@@ -139,8 +150,8 @@ export class StartupReport implements StartupObserver {
   }
 
   progressed(): void {
-    // Ignore progress while a join is blocked: a learner that cannot be promoted still applies
-    // entries, and would never time out.
+    // Do not extend the timeout while the member is blocked from joining. A learner that cannot be
+    // promoted still applies entries, which counts as progress, so it would never time out.
     if (this.#isBlocked || performance.now() - this.#extendedMs < EXTEND_EVERY_MS) return;
     this.#extendedMs = performance.now();
     this.#send(EXTEND);
@@ -155,7 +166,7 @@ export class StartupReport implements StartupObserver {
     this.#show(reason === null ? '' : `waiting to join the cluster: ${reason}`);
   }
 
-  /** Clears the status, and reports readiness with `notifyReady`. */
+  /** Clears the text that `systemctl status` shows, and tells systemd that the member is ready. */
   async ready(): Promise<void> {
     this.#show('');
     this.#isReady = true;
@@ -166,7 +177,8 @@ export class StartupReport implements StartupObserver {
   #show(status: string): void {
     if (status === this.#status) return;
     this.#status = status;
-    // Safety: a reason can quote a peer, and systemd would read a further line as an assignment.
+    // Safety: replace control characters. The status may contain text from a peer, and systemd
+    // would read whatever follows a newline as another message, such as `READY=1`.
     this.#send(`STATUS=${status.replace(/\p{Cc}/gu, ' ')}`);
   }
 

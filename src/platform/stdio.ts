@@ -1,6 +1,7 @@
 /**
- * The output of a command. It is never dropped: a few megabytes are queued, so
- * that a slow reader does not delay lease renewals, and beyond that the command waits.
+ * Writes a command's standard output and standard error. A few megabytes are queued, so that a slow
+ * reader does not block a command that has a lease to renew. Once the queue is full, the command
+ * waits, so output is never dropped.
  */
 
 import { isatty } from 'node:tty';
@@ -31,7 +32,10 @@ function write(descriptor: Standard, text: string | Uint8Array, done: Done): voi
   if (queue.bytes > QUEUED_BYTES_MAX) queue.drain(QUEUED_BYTES_MAX / 2);
 }
 
-/** Output that was lost, such as an export to a full disk, must not look like success. */
+/**
+ * Exits with a non-zero code if a write to standard output failed. A command whose output was lost,
+ * such as an export to a full disk, must not appear to succeed.
+ */
 function exitOnError(error: NodeJS.ErrnoException | null): void {
   if (error === null) return;
   // The reader has closed the pipe, as `head` does.

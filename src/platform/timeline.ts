@@ -28,7 +28,7 @@ export class Timeline {
     this.#settled = settled;
   }
 
-  /** Milliseconds since the beginning. */
+  /** The current virtual time in milliseconds. It starts at 0. */
   get nowMs(): number {
     return this.#nowMs;
   }
@@ -58,8 +58,9 @@ export class Timeline {
   }
 
   /**
-   * Runs events until `isOver`, or until none is due by `untilMs`. With `leapMs`, the events within
-   * that interval run together at its end, as after a short pause, which is far cheaper.
+   * Runs events until `isOver` returns true or no event is due by `untilMs`. With `leapMs`, time
+   * advances by at least that much per step, and all events due by then run together, as if the
+   * process had paused. That is far cheaper than waiting for each event's work to settle.
    */
   async run(untilMs: number, isOver: () => boolean, leapMs = 0): Promise<void> {
     while (!isOver() && this.runNext(untilMs, leapMs)) await this.#settled();

@@ -47,7 +47,10 @@ export class UnsentLimit {
     this.#log = log;
   }
 
-  /** Returns the argument for `server.listen`: a socket that has the limit, or else `address`. */
+  /**
+   * Returns the argument for `server.listen`: a socket bound to `address` that limits unsent bytes.
+   * Returns `address` itself if the process has no memory limit, or the option cannot be set.
+   */
   bind(address: ListenOptions): BoundSocket | ListenOptions {
     if (process.platform !== 'linux' || memoryLimitBytes >= 2 ** 60) return address;
     try {
@@ -113,7 +116,10 @@ function loadLibc(): Libc {
   return ffi.dlopen(null, { setsockopt }).functions;
 }
 
-/** Node's warning about an experimental module would put plain text into the JSON log. */
+/**
+ * Runs `load` with process warnings suppressed. Node's warning about an experimental module would
+ * put plain text into the JSON log.
+ */
 function withoutWarnings<T>(load: () => T): T {
   const { emitWarning } = process;
   process.emitWarning = () => {};

@@ -47,7 +47,10 @@ export function readDigest(snapDir: string): Promise<StateDigest | null> {
   return readFile(pathIn(snapDir), 'utf8').then(parseDigest, () => null);
 }
 
-/** Throws if the backend's `index` is behind the digest, which means that it lost flushes. */
+/**
+ * Throws if the backend's applied `index` is lower than the digest's. The digest is written after a
+ * flush, so such a backend has lost flushed data.
+ */
 export function checkReached(index: Index, digest: StateDigest | null): void {
   if (digest === null || index >= digest.index) return;
   throw new StaleBackendError(`database is at index ${index}, but had reached ${digest.index}`);

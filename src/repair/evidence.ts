@@ -57,7 +57,10 @@ export async function positionOf(backend: DamagedBackend | null): Promise<Positi
   return null;
 }
 
-/** Checks a WAL replay as it reaches the digest's index and the damaged backend's index. */
+/**
+ * Verifies a state that is being rebuilt by replaying the WAL. The state is compared with the
+ * recorded digest and with the damaged backend when the replay reaches the applied index of each.
+ */
 export class ReplayCheck {
   readonly #witnesses: EvidenceSources;
   readonly #evidence: string[] = [];
@@ -70,13 +73,16 @@ export class ReplayCheck {
     this.#confirmed = start;
   }
 
-  /** The last index that can be checked, which the replay must reach. */
+  /** The highest applied index for which there is evidence. The replay must run up to it. */
   get lastIndex(): Index {
     const { digest, position } = this.#witnesses;
     return Math.max(digest?.index ?? 0, position?.index ?? 0);
   }
 
-  /** Called after each entry and any compaction that it starts. Rejects with a `Mismatch`. */
+  /**
+   * Compares `state` with any evidence for its applied index, and rejects with a `Mismatch` if they
+   * differ. Call it after each replayed entry, and after any compaction that the entry starts.
+   */
   async applied(state: State): Promise<void> {
     const { digest, backend, position, pace } = this.#witnesses;
     const index = state.appliedIndex;
@@ -128,7 +134,8 @@ async function compareStates(
   const others = new RowCursor(state.rows);
   const surplus = (key: RowKey): void => {
     if (partOf(key) === null) return;
-    // Older etcd versions delete the tombstone at the compacted revision.
+    // The damaged backend may rightly lack a tombstone at the compacted revision, because older
+    // etcd versions delete it during the compaction.
     const record = partOf(key) === 'keys' ? parseRecordKey(key) : null;
     if (record?.tombstone === true && record.main === compactRevision) return;
     throw new Mismatch(`it has ${nameOf(key)}, which the damaged backend does not have`);

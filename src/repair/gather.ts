@@ -16,14 +16,18 @@ import type { LostValue } from '../storage/view.ts';
 import { type KeyIndexLookup, type Picked, pickLostRows } from './lost-rows.ts';
 import type { Donors, Page } from './row-exchange.ts';
 
-/** Limit: fetched rows are held in memory. A member that has lost more needs a snapshot. */
+/**
+ * Limit: the total size of the rows that a repair fetches from peers, all of which it holds in
+ * memory. A member that has lost more than this needs a snapshot.
+ */
 export const FETCHED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
 
 const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.consistentIndex}\0` };
 
 /**
- * One attempt to fetch rows. It asks all donors for their applied index in parallel, then for rows
- * in the order they responded, so an unresponsive donor delays no other and is not asked again.
+ * Makes one attempt to fetch lost rows from peers (donors). It first asks all donors for their
+ * applied index, in parallel. It then requests rows only from those that respond, the fastest
+ * first, so an unresponsive donor delays no other.
  */
 export class RowFetcher {
   /**
@@ -95,8 +99,8 @@ export class RowFetcher {
   }
 
   /**
-   * Returns the applied index of a donor that could send a usable snapshot, or `null`. Call this
-   * last, because a donor may detect its own damage only when it is asked for rows.
+   * Returns the applied index of a healthy peer that could send a usable snapshot, or `null`. Call
+   * this after fetching rows, because a peer may detect its own damage only while reading them.
    */
   async snapshotIndex(isUsable: (index: Index) => Promise<boolean>): Promise<Index | null> {
     for await (const [donor, index] of this.#responders()) {

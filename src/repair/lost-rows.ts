@@ -15,7 +15,10 @@ import {
   shareOfRow,
 } from '../storage/digests.ts';
 
-/** The key index of the damaged backend; `null` if the member could not start on it. */
+/**
+ * Tells whether the member's key index lists a row. It is `null` if the backend was too damaged for
+ * the member to start.
+ */
 export type KeyIndexLookup = Pick<StoreView, 'isIndexed'> | null;
 
 export interface Picked {
@@ -23,11 +26,17 @@ export interface Picked {
   readonly match: Match;
 }
 
-/** Limits the subset search to a few milliseconds, enough to find any two rows in a range. */
+/**
+ * The maximum number of steps in the search for the lost rows among those that peers offer. These
+ * steps take a few milliseconds, and suffice to try every pair of rows in a digest's range.
+ */
 const SEARCH_STEPS_MAX = 200_000;
 const SEARCH_DEPTH_MAX = 16;
 
-/** Selects the offered rows that complete `range`. `offered` must exclude its intact rows. */
+/**
+ * Selects the rows that `range` has lost from those that peers have `offered`. The caller must
+ * leave out of `offered` the rows that the range still has.
+ */
 export function pickLostRows(
   range: DigestRange,
   offered: readonly Row[],
@@ -45,8 +54,9 @@ export function pickLostRows(
     const indexed = picked(offered.filter((row) => index.isIndexed(row)));
     if (indexed.match !== 'other rows') return indexed;
   }
-  // Safety: one of the many subsets may have the right sum by chance, so search only if there is a
-  // content sum to confirm the result.
+  // Safety: the search below tries many subsets of the offered rows, and a wrong one may match
+  // `digest.sum` by chance. So search only if the second checksum, `digest.content`, can confirm
+  // it.
   if (digest.content === null) return picked(offered);
   const shares = offered.map(shareOfRow);
   const sum = (digest.sum - sumOf(own)) | 0;
@@ -62,7 +72,10 @@ function sumOf(shares: readonly RowSums[]): number {
   return shares.reduce((all, { sum }) => (all + sum) | 0, 0);
 }
 
-/** Returns the indexes of `count` of the `shares` that add up to `sum`, or an empty set. */
+/**
+ * Searches `shares` for exactly `count` elements whose checksums add up to `sum`. Returns their
+ * indexes, or an empty set if it finds no such combination.
+ */
 function findSubset(shares: readonly RowSums[], count: number, sum: number): ReadonlySet<number> {
   const found = new Set<number>();
   let steps = 0;

@@ -12,7 +12,10 @@ import type { LostValue } from '../storage/view.ts';
 import { FETCHED_BYTES_MAX, type RowFetcher } from './gather.ts';
 import type { KeyIndexLookup } from './lost-rows.ts';
 
-/** Limit: the most incomplete digest ranges (gaps). Each keeps hundreds of records in memory. */
+/**
+ * Limit: the number of key ranges with missing rows (gaps) that a merge can repair. Each gap keeps
+ * its hundreds of surviving records in memory.
+ */
 const GAPS_MAX = 256;
 const BYTES_PER_STEP = 256 * 1024;
 
@@ -22,10 +25,13 @@ export class Merge {
   #gaps: DigestRange[] = [];
   #lost: LostValue[] = [];
   readonly #values = new Map<RowKey, Uint8Array>();
-  /** The rows fetched for each gap, keyed by the start of its range. */
+  /** The rows fetched from peers for each range that has lost rows, keyed by the range's start. */
   readonly #missing = new Map<string, readonly Row[]>();
   #bytes = 0;
-  /** The number of fetched rows whose values could not be checked, for lack of a content sum. */
+  /**
+   * The number of fetched rows whose keys were verified but whose values were not, because the
+   * digest of their range has no checksum of the values (`Digest.content`).
+   */
   unchecked = 0;
 
   private constructor(backend: DamagedBackend, pace: () => Promise<void>) {
@@ -76,7 +82,10 @@ export class Merge {
     this.#gaps = this.#gaps.filter(({ from }) => !this.#missing.has(from));
   }
 
-  /** Yields all rows in key order. Requires `isComplete`. Throws if the damage has spread. */
+  /**
+   * Yields the intact and the fetched rows in key order. Call it only once `isComplete` is true.
+   * Throws if further rows have been damaged since the merge was planned.
+   */
   async *rows(path: string): AsyncGenerator<PackedRows> {
     let rows: Row[] = [];
     let bytes = 0;
@@ -106,7 +115,10 @@ export class Merge {
   }
 }
 
-/** Whether the range holds member-local rows, which sort before the buckets and are optional. */
+/**
+ * Whether the range holds this member's own bookkeeping rows, such as the index checkpoint. Their
+ * keys start with `!` and sort before all buckets. A repair can succeed without them.
+ */
 function isMemberLocal({ from }: DigestRange): boolean {
   return from.startsWith('!');
 }

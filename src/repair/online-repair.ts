@@ -16,8 +16,11 @@ import type { Donors } from './row-exchange.ts';
 import type { WalReach } from './wal-reach.ts';
 
 /**
- * `mended`: no damage is left. `waiting`: no peer can help now. `soon`: a peer can send a snapshot,
- * but may have the lost values once it catches up. `rebuild`: the member should stop and rebuild.
+ * The result of one repair attempt.
+ * - `mended`: no damage is left.
+ * - `waiting`: no peer can help now.
+ * - `soon`: a peer could send a snapshot, but retry first, as it may soon have the lost values.
+ * - `rebuild`: the member should stop and rebuild its backend.
  */
 type RepairOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
 
@@ -30,8 +33,8 @@ interface OnlineRepairOptions {
 }
 
 /**
- * The number of attempts to fetch lost values before falling back to a snapshot. That gives a
- * healthy but lagging peer enough time to flush them.
+ * The number of attempts to fetch lost values before falling back to a snapshot. The retries give a
+ * healthy but lagging peer time to flush those values to its backend, from which it serves them.
  */
 const LAGGING_ATTEMPTS = 4;
 /**
@@ -40,9 +43,9 @@ const LAGGING_ATTEMPTS = 4;
  */
 const SILENT_ATTEMPTS = 3;
 /**
- * Limit: the most repair attempts before the list of lost rows (the plan) is recomputed. A plan can
- * fail or become outdated, because a running member's files change. Planning reads the whole
- * backend, so the interval doubles up to this limit.
+ * Limit: the number of repair attempts that may reuse one list of lost rows (the plan). A running
+ * member's files change, so planning can fail and a plan can become outdated. But planning reads
+ * the whole backend, so the number of attempts between plans doubles each time, up to this limit.
  */
 const ATTEMPTS_PER_PLAN_MAX = 60;
 
@@ -52,7 +55,10 @@ export function isInValues(damage: Error): boolean {
 
 /** One online repair, from the first report of damage until no damage is left. */
 export class OnlineRepair {
-  /** The number of values replaced so far. Compacted or overwritten values need no repair. */
+  /**
+   * The number of damaged values replaced so far with copies from peers. A damaged value that has
+   * since been compacted or overwritten needs no replacement.
+   */
   replaced = 0;
   /** Peers that have offered a different value for a lost revision. */
   readonly diverged = new Set<MemberId>();
@@ -139,7 +145,10 @@ export class OnlineRepair {
     this.#lost = lost;
   }
 
-  /** Whether peers can supply all lost rows. Asking also makes them detect their own damage. */
+  /**
+   * Tries to fetch all lost rows, and returns whether the peers could supply them. As a side
+   * effect, a peer that reads these rows finds out whether its own copies are damaged.
+   */
   async #couldMerge(fetcher: RowFetcher, pace: () => Promise<void>): Promise<boolean> {
     const isFirst = this.#planAttempts === 0;
     if (!isFirst && this.#donors.active().length === 0) return false;

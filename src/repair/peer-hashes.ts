@@ -13,7 +13,10 @@ interface Agreement {
   readonly evidence: readonly string[];
   /** Whether a member other than the snapshot's sender has the same keys and values. */
   readonly isConfirmedByOther: boolean;
-  /** Whether any trusted member has different keys or values. */
+  /**
+   * Whether a peer's HashKV differs from the rebuilt state's. Peers whose own snapshot has failed a
+   * check do not count.
+   */
   readonly isDisputed: boolean;
 }
 
@@ -41,14 +44,15 @@ export async function compareHashes(
   if (own instanceof EtcdError) throw own;
   const agreeing: MemberId[] = [];
   const differing: MemberId[] = [];
-  // Ask one peer at a time, because Go's etcd applies no writes while it hashes. Ask the donor
-  // last: if it runs Go's etcd, it is the leader.
+  // Ask one peer at a time, because Go's etcd applies no writes while it hashes. Ask the snapshot's
+  // sender last, to stall the leader last: in Go's etcd, only the leader sends snapshots.
   for (const id of queried.toSorted((a, b) => Number(a === donor) - Number(b === donor))) {
     const theirs = await fetchHashKv(id, own.hashRevision).catch(() => null);
     signal.throwIfAborted();
     const result = theirs ? compareHash(own, theirs) : 'unknown';
     if (result === 'same') agreeing.push(id);
-    // A member whose own snapshot was wrong is expected to differ.
+    // Ignore a different hash from a distrusted peer, whose own snapshot has already failed a
+    // check.
     else if (result === 'different' && !peers.distrusted.has(id)) differing.push(id);
   }
   const nameOf = (ids: readonly MemberId[]): string =>

@@ -1,7 +1,7 @@
 /**
- * The protocol for fetching lost rows from peers. As in `replica/snapshot/snapshot-request.ts`, requests and
- * responses are sent as heartbeat responses of term 1. Other implementations ignore those, and rows
- * go only to a member's registered peer URL.
+ * The protocol for fetching lost rows from peers. Raft has no such messages, so requests and
+ * responses are sent as heartbeat responses of term 1, which Go's etcd ignores as stale. Rows are
+ * sent only to a member's registered peer URL, so a request cannot direct them elsewhere.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -42,9 +42,15 @@ interface RowExchangeOptions {
 const REQUEST = 'rows?';
 const RESPONSE = 'rows!';
 const HEALTHY = 'healthy';
-/** A response begins with its kind, both range bounds, the next page's key and donor health. */
+/**
+ * The number of fields that precede the rows in a response: the message kind, the start and end of
+ * the range, the next page's key, and whether the sender's backend is healthy.
+ */
 const HEADER_FIELDS = 5;
-/** The initial timeout. Each late response doubles it, since a damaged donor can be slow. */
+/**
+ * The initial timeout of a row request. A peer's timeout doubles whenever its response arrives too
+ * late, because a peer with a damaged backend can be slow.
+ */
 const RESPONSE_TIMEOUT_MS = 3000;
 const RESPONSE_TIMEOUT_MS_MAX = 60_000;
 const CONNECTION_CHECK_MS = 250;
@@ -106,7 +112,7 @@ export class RowExchange implements Donors {
       pause(clock, this.#timeoutMs(donor), ended),
     );
     stopChecking();
-    // A later attempt may have registered a request for the same range.
+    // Remove only this request's callback. A later request for the range may have replaced it.
     if (this.#waiting.get(name) === take) this.#waiting.delete(name);
     signal.throwIfAborted();
     return page;

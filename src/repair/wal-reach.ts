@@ -9,7 +9,8 @@ export type WalReach = (index: Index, signal: AbortSignal) => Promise<boolean>;
 
 export function walReach(disk: Disk, walDir: string, wal: Pick<Wal, 'snapshotIndex'>): WalReach {
   /**
-   * The highest index known to be too old for a replay, cached as a check may read the whole WAL.
+   * The highest applied index from which the WAL is known to be too short to replay. It is cached
+   * because finding that out may read the whole WAL.
    */
   let tooOld = -1;
   return async (index, signal) => {

@@ -38,7 +38,10 @@ export class Batch {
   readonly #level: Level;
   readonly #metadata: Metadata;
   readonly #chain: LevelBatch;
-  /** This batch's records for keys that the batch may write again. Null marks a deletion. */
+  /**
+   * The uncommitted record (`null` for a deletion) of each key that may occur again in this batch.
+   * A second write of the key needs the record that it replaces, which is not in LevelDB yet.
+   */
   readonly #written = new Map<string, Buffer | null>();
   #work = 0;
   #turnEnd = WORK_PER_TURN;
@@ -79,12 +82,15 @@ export class Batch {
       return null;
     } catch (error) {
       if (!isCorrupt(error)) throw error;
-      // Stop collecting: the file is kept, with the values that were not moved yet.
+      // Stop at the damage, and keep the file for the values that have not been moved yet.
       return key === null || isDisposable(key) ? null : error;
     }
   }
 
-  /** Deletes the lowest and highest keys, so that LevelDB's compaction rewrites every table. */
+  /**
+   * Writes deletion markers at both ends of the key space. The table that holds them overlaps all
+   * other tables, so the next full compaction rewrites every table.
+   */
   spanAllKeys(): void {
     this.#chain.del(latin1(Keys.START)).del(latin1(Keys.END));
   }
@@ -152,7 +158,8 @@ export class Batch {
   async #wait(): Promise<void> {
     const { values } = this.#metadata;
     await (values.needsDrain ? values.drain() : yieldToLoop());
-    // A large batch yields less often, to keep up on a busy member, where each yield is slow.
+    // Yield less often as the batch grows. On a busy member each yield takes long, and a large
+    // batch that yielded often would fall behind the incoming writes.
     const step = Math.min(WORK_PER_TURN_MAX, Math.max(WORK_PER_TURN, this.#work >>> 2));
     this.#turnEnd = this.#work + step;
   }

@@ -47,7 +47,10 @@ async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerato
 }
 
 function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows {
-  /** The outlines (see `outlineOf`) of the large rows, by position. */
+  /**
+   * For each large row, by index in `rows`, the part that stays in LevelDB: its `KeyValue` without
+   * the value (see `outlineOf`).
+   */
   const outlines = new Map<number, Uint8Array>();
   let length = rows.end - rows.start + rows.length * TRAILER_BYTES;
   for (let row = 0; row < rows.length; row++) {

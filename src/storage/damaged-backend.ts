@@ -31,7 +31,7 @@ export interface DigestRange extends KeyRange {
   readonly isComplete: boolean;
 }
 
-/** Access to the damaged data: files, or memory in the simulator. */
+/** Reads a damaged backend's data, which is in files or, in the simulator, in memory. */
 interface Source {
   readonly digests: Digests | null;
   /** Yields the intact records in a range of LevelDB keys, in order. */
@@ -52,7 +52,8 @@ export class DamagedBackend {
     try {
       const directory = generationPath(path, await readGeneration(path));
       const manifest = await readManifest(directory);
-      // If the batch numbers are unreadable, take all batches. The digests still reveal a gap.
+      // If damage prevents checking the logged batches by their sequence numbers, accept them all.
+      // The digests will still reveal rows that are missing because a batch was lost.
       const { batches } =
         (await readNumberedLogs(directory, manifest).catch(nullIfCorrupt)) ??
         (await readLogs(directory, manifest, () => true));
@@ -83,7 +84,10 @@ export class DamagedBackend {
     }
   }
 
-  /** Yields the rows grouped by digest, if digests exist. `range` must span whole buckets. */
+  /**
+   * Yields the intact rows of each digest's key range, or nothing if the digests are lost. `range`
+   * must span whole buckets.
+   */
   async *digestRanges(range: KeyRange = ALL_ROWS): AsyncGenerator<DigestRange> {
     const all = this.rows(range);
     try {
@@ -122,7 +126,8 @@ async function* intactRecords(
       const stored = entries.keyAt(at);
       const record = entries.valueAt(at);
       const key = stored.toString('latin1');
-      // A deletion has no checksum, so a corrupt key in one can break the merge order.
+      // Skip deletions, damaged records and keys that are out of order. The order can break because
+      // a deletion has no checksum, so its key may be corrupt without being noticed.
       if (entries.isDeletedAt(at) || key <= last || !isIntact(crc32c(stored), record)) continue;
       last = key;
       yield [key, record];

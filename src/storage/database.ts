@@ -61,7 +61,10 @@ import {
 
 /** Free disk space that garbage collection of value files must leave unused. */
 const SPARE_BYTES = 4 * 1024 * 1024;
-/** The garbage fractions that trigger a value file's collection after a batch and in a defrag. */
+/**
+ * The fraction of a value file that must be garbage before its live values are moved out. The first
+ * threshold applies after each batch, and the second during a defragmentation.
+ */
 const GARBAGE_AFTER_BATCH = 0.5;
 const GARBAGE_IN_DEFRAG = 0.1;
 /** A defragmentation rewrites all tables only if LevelDB's files total at most this size. */
@@ -119,8 +122,8 @@ export class Database implements DurableRows {
     const { values } = this.#metadata;
     const incomplete = values.incomplete();
     if (incomplete.size > 0) {
-      // A missing or truncated value file is an error only if a row still needs a lost value.
-      // Chunks of the index checkpoint do not count.
+      // A missing or truncated value file is an error only if a row still points to a lost value.
+      // Chunks of the index checkpoint are exempt, because the checkpoint can be rebuilt.
       await this.#visit(ALL_ROWS, (key, record) => {
         const pointer = isDisposable(key) ? null : pointerOf(record);
         if (pointer !== null && incomplete.has(pointer.file)) values.reader.value(pointer);
@@ -227,7 +230,10 @@ export class Database implements DurableRows {
     });
   }
 
-  /** Serializes `work`. Rejects after a failed batch, which leaves the in-memory metadata wrong. */
+  /**
+   * Runs `work` after all earlier operations have finished. Once a batch has failed, it rejects
+   * instead, because the metadata in memory may no longer match the disk.
+   */
   #serialized<T>(work: () => Promise<T>): Promise<T> {
     return this.#mutex.run(async () => {
       try {
@@ -265,7 +271,10 @@ export class Database implements DurableRows {
     return rows;
   }
 
-  /** Recomputes and splits the digest that covers `from`, if due. Returns the bytes read. */
+  /**
+   * If `isDue` accepts the digest that covers the key `from`, recomputes it from its rows, and
+   * splits it if it has too many. Returns the number of bytes read.
+   */
   async #recomputeDigest(from: string, isDue: (digest: Digest) => boolean): Promise<number> {
     const { digests } = this.#metadata;
     const [digest] = digests.within({ from, to: `${from}\0` });
@@ -400,9 +409,9 @@ export class Database implements DurableRows {
   }
 
   /**
-   * Whether `error` is about a large value that has been deleted or rewritten since a view opened.
-   * Damage in an obsolete table never counts as garbage, because LevelDB may have copied the damage
-   * into the current tables.
+   * Whether `error` is harmless, because the damaged large value has been deleted or rewritten
+   * since the view was opened. Damage in a table file is never harmless, even if the file is
+   * obsolete, because LevelDB may have copied the damage into the current tables.
    */
   #isInGarbage(error: EngineError): boolean {
     try {
@@ -413,7 +422,10 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Rewrites large values. Skips any that does not match its row's current pointer. */
+  /**
+   * Writes intact copies of damaged large values. Skips a copy whose length or checksum differs
+   * from what its row now records, as when the row has been overwritten.
+   */
   replaceValues(rows: readonly Row[]): Promise<void> {
     const isOfRow = ({ key, value }: Row): boolean => {
       const pointer = this.#pointerAt(key);
@@ -435,11 +447,12 @@ export class Database implements DurableRows {
   }
 
   /**
-   * Defragments the database. LevelDB compacts each level into the next but rewrites a table of the
-   * deepest one only if a table above overlaps it. A memtable can be flushed straight to that
-   * level, so rows written and deleted within it may keep their space. Such rows can make up most
-   * of a small store, so a second pass rewrites all its tables. In a large store that pass would
-   * stall writes for little gain.
+   * Defragments the database. LevelDB's compaction rewrites a table of the deepest level only if a
+   * table of a higher level overlaps it. But a memtable can be flushed straight to the deepest
+   * level, so rows that were written and deleted within one memtable may never be reclaimed.
+   *
+   * Such rows can make up most of a small database, so a second pass rewrites all of its tables. In
+   * a large database, that pass would stall writes for little gain.
    */
   async compact(): Promise<void> {
     const { values } = this.#metadata;

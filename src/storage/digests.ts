@@ -24,13 +24,19 @@ import { valueChecksum } from './value-reader.ts';
 export const DIGEST_ROWS = 512;
 const KEY_BUCKET = buckets.key.letter.charCodeAt(0);
 
-/** Covers the keys from `from` up to the next digest, within one bucket. */
+/**
+ * The row count and checksums of one key range. The range extends from `from` to the start of the
+ * next digest, and lies within one bucket.
+ */
 export interface Digest {
   readonly from: string;
   /** An upper bound, inclusive, on the row keys in the range. */
   last: string;
   count: number;
-  /** The sum of the records' checksums (in bucket `key`, of the keys' checksums), modulo 2^32. */
+  /**
+   * The sum of the records' checksums, modulo 2^32. Rows of bucket `key` never change, so for them
+   * only the checksums of the row keys are summed.
+   */
   sum: number;
   /**
    * The sum of checksums that cover both the key and the value of each row. If release 0.4.0 or
@@ -39,7 +45,7 @@ export interface Digest {
   content: number | null;
 }
 
-/** What one row adds to its digest. */
+/** The amounts that one row adds to the checksums `sum` and `content` of its range's digest. */
 export interface RowSums {
   readonly sum: number;
   readonly content: number;
@@ -56,15 +62,19 @@ export function isWriteOnce(key: string): boolean {
 
 const INLINE_KIND = Uint8Array.of(INLINE);
 
-/** Computes `contentOf` from a row's value, without encoding its record. */
+/**
+ * Returns a checksum of a row's key and value, given the key's checksum `keySum`. It equals the
+ * checksum that `contentOf` derives from the row's encoded record.
+ */
 export function contentOfValue(keySum: number, value: Uint8Array): number {
   if (value.length >= limits.largeValueBytesMin) return keySum ^ valueChecksum(value);
   return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
 }
 
 /**
- * Returns a row's contribution to its digest. For a large value outside bucket `key`, only
- * `content` is valid, because the stored `sum` also covers the value's pointer.
+ * Returns the checksums that a row adds to its digest. For a large value outside bucket `key`, only
+ * the returned `content` is valid: the real `sum` depends on the value's position in its value
+ * file, which is unknown here.
  */
 export function shareOfRow({ key, value }: Row): RowSums {
   const keySum = crc32c(storedKey(key));
@@ -107,17 +117,23 @@ export class Digests {
   /** Digests changed since the last batch, by `from`; `null` for a removed one. */
   readonly #changed = new Map<string, Digest | null>();
   #total = 0;
-  /** The position that the last search found. */
+  /** The index in `#list` that `#indexOf` found last. The next lookup tries it first. */
   #recent = 0;
 
-  /** `removed` lists the ranges whose digest is gone. The next batch deletes their content sums. */
+  /**
+   * `removed` has the start keys of digests that no longer exist, but whose `content` checksum is
+   * still stored as a record of its own. The next batch deletes those records.
+   */
   constructor(list: Digest[] = [], removed: Iterable<string> = []) {
     for (const from of removed) this.#changed.set(from, null);
     this.#list = list;
     for (const { sum } of list) this.#total = (this.#total + sum) >>> 0;
   }
 
-  /** The total of all sums. It is stored too, to detect a lost or outdated digest. */
+  /**
+   * The total of every digest's `sum`. It is stored with the digests, so that a lost or outdated
+   * digest shows up as a mismatch.
+   */
   get total(): number {
     return this.#total;
   }
@@ -177,7 +193,10 @@ export class Digests {
     for (const part of list) this.#changed.set(part.from, part);
   }
 
-  /** Returns and clears the changes for the next batch, after merging small ranges. */
+  /**
+   * Returns the changed digests for the next batch to write, and clears the list of changes. Each
+   * is first merged into the preceding digest if it is empty, or if both together have few rows.
+   */
   takeChanges(): readonly (readonly [from: string, digest: Digest | null])[] {
     for (const [from, digest] of [...this.#changed]) {
       const at = this.#indexOf(from);
@@ -224,7 +243,10 @@ function added(a: number | null, b: number | null): number | null {
 
 /** Compares the rows that a reader finds with their digests. */
 export class DigestCheck {
-  /** What to read: the requested range, extended to whole digests. */
+  /**
+   * The range that the reader must read. It extends the requested range to digest boundaries,
+   * because a digest can be verified only against all of its rows.
+   */
   readonly range: KeyRange;
   readonly #path: string;
   readonly #digests: readonly Digest[];
@@ -241,7 +263,10 @@ export class DigestCheck {
     this.#digests = within.filter(({ count, sum }) => count !== 0 || sum !== 0);
   }
 
-  /** Adds the next row. Returns true if it completes a digest, which confirms all rows so far. */
+  /**
+   * Counts the next row read, and throws on a mismatch. Returns true if it is the last row of a
+   * digest's range, at which point all rows added so far have been verified.
+   */
   add(keySum: number, checksum: number): boolean {
     const digest = this.#digests[this.#at];
     if (digest === undefined) throw this.#mismatch();

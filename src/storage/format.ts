@@ -16,9 +16,9 @@ export const FORMAT_FILE = 'FORMAT';
 /** A marker file that exists while generation 0 is being created, and is then renamed to FORMAT. */
 export const CREATING_FILE = 'CREATING';
 /**
- * The text written to CURRENT when generation 0 is removed. Earlier releases read it as a
- * MANIFEST's name and fail. Without CURRENT, they would treat the directory as new and delete its
- * subdirectories.
+ * The text written to LevelDB's CURRENT file when generation 0 is removed, to keep earlier releases
+ * from opening the directory. They look for a MANIFEST of this name, and fail. If CURRENT were
+ * missing, they would treat the directory as new and delete its subdirectories.
  */
 const GUARD = `storage-format-${FORMAT}-needs-a-newer-etcd-node\n`;
 /** Matches the files of a generation in any format, so that removing one spares unrelated files. */
@@ -39,7 +39,10 @@ export async function generationsIn(path: string): Promise<readonly number[]> {
   return names.map(Number).sort((a, b) => a - b);
 }
 
-/** The text of FORMAT. From format 3 on it is a JSON line with `format`, then its CRC-32C. */
+/**
+ * Returns the content of the FORMAT file. From format 3 on, that is a line of JSON that includes
+ * the format number, followed by the line's CRC-32C.
+ */
 export function formatText(generation: number, format: number = FORMAT): string {
   return withChecksum(JSON.stringify({ format, generation }));
 }

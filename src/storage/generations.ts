@@ -55,7 +55,8 @@ export async function openCurrent(path: string, options: GenerationOptions): Pro
       throw new EngineError('locked', path, 'it has just installed a snapshot');
     }
     const others = [0, ...(await generationsIn(path))].filter((other) => other !== current.number);
-    // A process that was killed may have renamed FORMAT without syncing the directory.
+    // A killed process may have replaced FORMAT without syncing the directory. Sync it first, or
+    // after a power loss the old FORMAT could name a generation that is removed here.
     if (others.length > 0) await syncDirectory(path, options.syncs);
     for (const other of others) await removeGeneration(path, other, options.syncs);
     return current;
@@ -120,7 +121,7 @@ async function migrate(path: string, options: GenerationOptions): Promise<Genera
   await removeGeneration(path, number, options.syncs);
   const next = await buildGeneration(path, number, legacy.rows(), options);
   try {
-    // Deleting the totals makes `RowTable.open` recount the rows.
+    // After damage, the stored totals may be wrong. Deleting them makes `RowTable.open` recount.
     if (legacy.findings.length > 0) await next.database.write([{ key: TOTALS_ROW, value: null }]);
     await next.database.scrub(async () => {});
     for (const error of legacy.findings) options.onNotice?.('error', OLD_DAMAGE, { path, error });

@@ -39,8 +39,8 @@ export async function legacyGeneration(path: string): Promise<number> {
     if ((await systemDisk.list(generationPath(path, generation))).includes('current'))
       return generation;
   }
-  // No generation is marked current, so use the oldest. It is complete, because otherwise its
-  // predecessor would still exist.
+  // No generation is marked current, so use the oldest. It must be complete, because a generation's
+  // predecessor is removed only after that generation has been fully written.
   const hasFirst = (await systemDisk.list(path)).some((name) =>
     /^MANIFEST-|\.(ldb|log)$/.test(name),
   );
@@ -59,7 +59,8 @@ export function readLegacyLogs(directory: string, manifest: Manifest): Promise<L
 
 export class LegacyDatabase {
   /**
-   * Describes damage that the earlier release did not detect. It is filled when `rows` finishes.
+   * Descriptions of damage that went unnoticed by the release that wrote this database. They are
+   * added once `rows` has read all rows.
    */
   readonly findings: string[] = [];
   readonly #directory: string;
@@ -85,7 +86,7 @@ export class LegacyDatabase {
   }
 
   async *rows(): AsyncGenerator<PackedRows> {
-    // The earliest databases have no prefix.
+    // Databases of the earliest releases have no `PREFIX_KEY`, and store their keys unprefixed.
     const prefix = (await this.#get(PREFIX_KEY))?.toString('latin1') ?? '';
     const listed: number[][] = JSON.parse((await this.#get(VALUE_FILES_KEY))?.toString() ?? '[]');
     const files = new Set(listed.map(([number]) => number));
@@ -147,7 +148,8 @@ export class LegacyDatabase {
         place.readUIntLE(4, 6),
         place.readUInt32LE(10),
       ];
-      // An unlisted file has no live values, so this is a deleted record that LevelDB resurrected.
+      // `files` lists every value file that has live values. A revision that points to another file
+      // was therefore deleted, and LevelDB has wrongly brought it back.
       if (!files.has(file) && isWriteOnce(key)) return null;
       return await this.#readPart(latin1(prefix + key), file, offset, length);
     } catch (error) {

@@ -1,6 +1,7 @@
 /**
- * The durable engine: the current generation of the backend, and the switch to another one when
- * all rows are replaced. `docs/storage.md` describes the files and how damage is detected.
+ * Implements `Engine` on LevelDB. It serves rows from the current database (a generation), and
+ * switches to a new one when all rows are replaced, as by a snapshot. `docs/storage.md` describes
+ * the files and how damage is detected.
  */
 
 import { resolve } from 'node:path';
@@ -64,7 +65,10 @@ export class LevelEngine implements RepairableEngine {
     this.#open = new Set([current.database]);
   }
 
-  /** Creates a missing backend and migrates an old one. Throws `EngineError`. */
+  /**
+   * Opens the backend, after creating it if it is missing or migrating it if its format is old.
+   * Rejects with an `EngineError`.
+   */
   static async open(directory: string, given: LevelEngineOptions = {}): Promise<LevelEngine> {
     const path = resolve(directory);
     const findings = new Map<string, EngineError>();
@@ -112,7 +116,7 @@ export class LevelEngine implements RepairableEngine {
 
   /**
    * Keeps a view's files on disk until `read` settles, so that another process can read them. If
-   * `read` throws a corruption error, it is reported like that of any view, and rethrown.
+   * `read` throws a corruption error, the engine records it as damage and rethrows it.
    */
   withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
     return this.#current.database.withView(read);

@@ -48,14 +48,17 @@ export type LevelBatch = ReturnType<Binding['batch']>;
 /** The disk space to allow for one LevelDB compaction. If one fails, LevelDB refuses all writes. */
 export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
 /**
- * Iterator reads are small, because the binding holds the last read until the iterator is garbage
- * collected.
+ * The number of entries to read from an iterator at a time. It is small because classic-level keeps
+ * the last entries read in memory until the iterator is garbage-collected.
  */
 const ENTRIES_PER_READ = 128;
 const READ_BYTES_MAX = 1024 * 1024;
 /** Up to this size, reading the logs for a view is cheaper than flushing the memtable. */
 const LOG_READ_BYTES_MAX = 128 * 1024;
-/** Sorts after every key, even after `Keys.END`, for which a defragmentation writes a deletion. */
+/**
+ * A key that sorts after every key in LevelDB, so a range that starts at it is empty. `Keys.END`
+ * would not do, because a defragmentation writes a deletion marker for that key.
+ */
 const BEYOND = latin1(`${Keys.END}\0`);
 
 export interface LevelOptions {
@@ -165,7 +168,9 @@ export class Level {
     this.#enter();
     try {
       if (this.#lastBatchInTables === this.#lastBatch) return await this.#pinTables();
-      // Compacting an empty range only turns the memtable into a table. It reports no errors.
+      // If LevelDB's logs are long, write the memtable to a table instead of reading them.
+      // Compacting an empty range does just that. It reports no errors, so `#pinWithLogs` checks
+      // for lost batches.
       if (
         (await this.#logBytes()) > LOG_READ_BYTES_MAX &&
         (await hasSpace(this.path, COMPACTION_BYTES_MAX))
@@ -182,7 +187,10 @@ export class Level {
     return sizes.reduce((sum, bytes) => sum + bytes, 0);
   }
 
-  /** Pins the tables and reads the logs, which are short unless the disk was too full to flush. */
+  /**
+   * Keeps the current table files from being deleted, and reads the newer batches from LevelDB's
+   * logs. The logs are short, unless the disk was too full to write the memtable to a table.
+   */
   async #pinWithLogs(): Promise<Pinned> {
     // Read the logs first: if LevelDB removes one meanwhile, its batches are in the tables.
     const logged: Buffer[] = [];
@@ -259,10 +267,14 @@ async function validate(path: string): Promise<number> {
   }
 }
 
-/** Rejects if LevelDB has the directory open. Only its diagnostic file `LOG` is touched. */
+/**
+ * Rejects if a LevelDB instance has the directory open. The check changes no data, only LevelDB's
+ * diagnostic file `LOG`.
+ */
 export async function assertUnlocked(path: string): Promise<void> {
   if (!existsSync(join(path, 'LOCK'))) return;
-  // With these options, opening tries the lock and then fails, whether or not the database exists.
+  // With `errorIfExists` on and `createIfMissing` off, opening always fails. But LevelDB takes its
+  // lock first, so the error shows whether the directory is locked.
   await bindingFor(path, { errorIfExists: true }).catch((cause: unknown) => {
     const error = engineError(path, cause, 'unreadable');
     if (error.kind === 'locked') throw error;

@@ -61,8 +61,8 @@ export const LOCAL_CALLER: Caller = {
 };
 
 /**
- * Returns a copy of `caller` whose writes are proposed even after the call has been cancelled.
- * Cleanups and delayed requests need that.
+ * Returns a copy of `caller` whose writes are proposed even after the call has been cancelled. It
+ * is used to delete the key of a cancelled Lock or Campaign, and for requests that a test delays.
  */
 export function keepingWrites(caller: Caller): Caller {
   const { commonName, overGateway, address, onDeviation } = caller;
@@ -203,8 +203,9 @@ export class Access {
     const { revision } = this.auth;
     if (who.revision === 0 || who.revision === revision) return result;
     if (caller?.account?.hasWaited !== true) throw errors.authOldRevision;
-    // Identifying the caller again fails if its token has been revoked. The check uses the current
-    // auth revision, because a JWT still carries the old one.
+    // Users or roles changed during the wait, so authorize the read again. `identify` fails if the
+    // token was revoked. Pass the current auth revision, as a JWT's old one would be refused as
+    // stale.
     const { user } = await this.identify(caller);
     const refusedNow = check({ user, revision: this.auth.revision });
     if (refusedNow !== null) throw refusedNow;

@@ -21,7 +21,7 @@ export interface Outcome {
 export const OK: Outcome = { code: Code.OK };
 const CATALOGUE = new Map(Object.values(errors).map((error) => [error.message, error]));
 
-/** An `error` of `null` means success. */
+/** Returns the outcome to log for a request that ended with `error`, which is `null` on success. */
 export function outcomeOf(error: unknown): Outcome {
   const code = codeOf(error);
   return error instanceof EtcdError && CATALOGUE.has(error.message)
@@ -32,7 +32,10 @@ export function outcomeOf(error: unknown): Outcome {
 interface StreamProtocol {
   /** Whether this request gets a response that gives its outcome. Responses come in order. */
   awaitsResponse(request: Uint8Array): boolean;
-  /** Returns a response's outcome, if any. `isReply` means it answers the oldest open request. */
+  /**
+   * Returns the outcome that a response reports, or `null` if there is nothing to log. `isReply` is
+   * true if the outcome belongs to the oldest request that still awaits a response.
+   */
   read(response: Message): { readonly isReply: boolean; readonly outcome: Outcome } | null;
 }
 

@@ -137,7 +137,8 @@ function recorderOf({ file, nameOf, now }: AuditDeps, { path }: Method, caller: 
   let user = nameOf(caller);
   const remote = caller.address ?? '';
   return (fields: object, outcome: Outcome): void => {
-    // A follower may learn of a new token only during the call.
+    // Look the user up again if it was unknown: a follower may have applied the entry that issued
+    // the token only during the call.
     user ||= nameOf(caller);
     const time = new Date(now()).toISOString();
     const code = CODE_NAMES.get(outcome.code) ?? outcome.code;

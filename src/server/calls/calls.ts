@@ -173,7 +173,7 @@ export class StreamCall implements Output<Message> {
     this.#removeCancelListener = caller.onCancel(() => this.#close(Code.CANCELED));
     this.#step(() => {
       const input = calls.gate.stream(method, caller, this);
-      // The method may have ended the stream at once.
+      // If the handler ended the stream before it returned, its input still has to be closed.
       if (this.#isClosed) input.close();
       else this.#input = input;
     });

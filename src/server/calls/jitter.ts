@@ -18,9 +18,9 @@ const WAITING_BYTES_MAX = 8 * 1024;
 /**
  * Wraps `methods` so that calls and stream messages are delayed at random.
  *
- * `lags` returns whether this member lags behind the rest of its cluster at random. Such lag makes
- * writes slower than etcd's, so a watcher would never fall several writes behind, as it can on
- * etcd. To allow for that case, such a member stalls its stream responses now and then.
+ * `lags` returns whether this member is also made to lag behind its cluster at random. If so, its
+ * stream responses get an occasional long stall. The lag slows writes down, so without the stalls a
+ * watcher would never fall several writes behind, as it can on etcd.
  */
 export function withJitter(
   methods: readonly Method[],

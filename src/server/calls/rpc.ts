@@ -53,7 +53,7 @@ export interface StreamMethod extends MethodSchema {
 
 export type Method = UnaryMethod | StreamMethod;
 
-/** Whether a stream carries one long response, and so ends by itself. */
+/** Whether the method streams one finite result in chunks, unlike an open-ended one like Watch. */
 export function isDownload({ name }: StreamMethod): boolean {
   return name === 'RangeStream' || name === 'Snapshot';
 }
@@ -88,7 +88,10 @@ type FunctionOf<M extends MethodSchema, MayBeSync> = {
   readonly bidi: Bidi<RequestOf<M>, ResponseOf<M>>;
 }[M['kind']];
 
-/** A service's handlers, such as `memberAdd` for `MemberAdd`. Those in `P` may be synchronous. */
+/**
+ * The handlers of service `S`, such as `memberAdd` for the method `MemberAdd`. `P` names the unary
+ * methods whose handlers may return a response directly instead of a promise.
+ */
 export type Service<S extends ServiceSchema, P = never> = {
   readonly [N in keyof S as Uncapitalize<N & string>]: FunctionOf<S[N], N extends P ? true : false>;
 };
@@ -229,7 +232,8 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
     ...row,
     kind: 'bidi',
     open(caller, output) {
-      // A bidirectional method must authorize each request itself. Deny a method that does not.
+      // A bidirectional method must authorize each request itself. If `admit` returns anything but
+      // `null`, the method relies on being checked here instead, so deny it.
       if (access.admit(row, caller) !== null) throw errors.permissionDenied;
       const input = run(caller, new EncodedOutput(output, row.response.encode));
       return {

@@ -179,8 +179,8 @@ const WITHOUT_RESPONSE: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Formats the size of etcd's apply response, such as `size:27`. It is measured before the service
- * fills in the header. Returns '' if there is no response.
+ * Formats the response size that etcd logs for an applied request, such as `size:27`. etcd measures
+ * the response before the service completes its header. Returns '' if there is no response.
  */
 function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
   if (WITHOUT_RESPONSE.has(kind)) return '';
@@ -274,7 +274,10 @@ export class RequestStats {
   }
 }
 
-/** Returns `null` for methods for which etcd logs no details. */
+/**
+ * Returns the counts, size and content of a call for its `request stats` log line, or `null` if
+ * etcd logs no such details for the method.
+ */
 function statsOf(
   { work, request: { type, decode: decoder } }: UnaryMethod,
   request: Uint8Array,

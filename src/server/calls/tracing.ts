@@ -45,7 +45,7 @@ import type { RpcGate } from './rpc-gate.ts';
 
 type Method = UnaryMethod | StreamMethod;
 
-/** The next three are OpenTelemetry's defaults for batching and for its OTLP exporter's timeout. */
+/** The export interval, batch size and export timeout are OpenTelemetry's defaults. */
 const EXPORT_INTERVAL_MS = 5000;
 const BATCH_SPANS = 512;
 const EXPORT_TIMEOUT_MS = 10_000;
@@ -226,7 +226,7 @@ class CallSpan {
     try {
       return describe === undefined ? UNDESCRIBED : describe(request);
     } catch (error) {
-      // The method itself reports the malformed request.
+      // A malformed request gets no child span. The method reports the error when it decodes it.
       if (error instanceof DecodeError) return null;
       throw error;
     }
@@ -363,8 +363,8 @@ interface Work {
 const UNDESCRIBED: Work = { attributes: [], isProposed: false };
 
 /**
- * The functions that describe a request for its span, keyed by the method's `work` name. They
- * return `null` for a request that gets no span.
+ * The functions that derive a span's attributes from an encoded request, keyed by the operation's
+ * name (`MethodSchema.work`). They return `null` for a request that gets no span.
  */
 const DESCRIBERS: Readonly<Record<string, (request: Uint8Array) => Work | null>> = {
   range: (bytes) => {

@@ -118,7 +118,7 @@ export class HttpSocket extends Duplex {
     else fn();
   }
 
-  /** Runs `work` in this connection's next time slice. */
+  /** Runs `work` when this connection next gets time in the queue that all connections share. */
   inTurn(work: () => void): void {
     fairQueue.wait(this.#flow, work);
   }
@@ -218,8 +218,9 @@ export class HttpSocket extends Duplex {
   }
 
   /**
-   * Batches a response with those of other sockets, but only if it is written while its request is
-   * being parsed. Asynchronous responses already complete in batches.
+   * Delays a response so that it is sent together with those of other sockets. This applies only to
+   * responses written synchronously while the request is parsed, because asynchronous responses
+   * already complete in batches.
    */
   #gather(): void {
     if (this.#flow.asked !== null) gather(this.#socket);

@@ -93,7 +93,7 @@ export async function listen(
     const onDispatched = (): unknown => undispatched.delete(socket);
     if (tls === null) return dispatch(socket, ready, '', onDispatched);
     const secure = (): void =>
-      // The handlers may be replaced during the handshake.
+      // Read `handlers` again after the TLS handshake, as they may have been replaced during it.
       tls.accept(socket, protocolsOf(ready), (secured, commonName) =>
         dispatch(secured, handlers ?? ready, commonName, onDispatched),
       );
@@ -226,8 +226,9 @@ function dispatch(
 }
 
 /**
- * Returns 'unknown' if more bytes are needed. Plaintext that is not HTTP gives 'none' and, as in
- * etcd, gets no response. Over TLS, such input goes to the HTTP/1.1 server, which rejects it.
+ * Detects the protocol from a connection's first bytes, or returns 'unknown' if it needs more.
+ * Plaintext that is not HTTP gives 'none' and, as in etcd, gets no response. Over TLS, such input
+ * goes to the HTTP/1.1 server, which rejects it.
  */
 function detectProtocol(
   head: Buffer,
@@ -273,7 +274,7 @@ async function bind(server: Server, url: string, unsent: UnsentLimit | null): Pr
   return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;
 }
 
-/** `URL.port` is empty for the scheme's default port. */
+/** Converts `URL.port` to a number. That field is empty if the port is the scheme's default. */
 function portOf(protocol: string, port: string): number {
   if (port !== '') return Number(port);
   return protocol === 'https:' ? 443 : 80;

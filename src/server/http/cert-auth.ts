@@ -29,7 +29,7 @@ type CertAuthSettings = Pick<
   'extGatewayCertAuth' | 'advertiseClientUrls' | 'hostWhitelist'
 >;
 
-/** Returns `null` without `--ext-gateway-cert-auth`. */
+/** Returns the host names that `--ext-gateway-cert-auth` allows, or `null` if the flag is off. */
 export function certAuthOf(config: CertAuthSettings): CertAuth | null {
   if (!config.extGatewayCertAuth) return null;
   const advertised = config.advertiseClientUrls.map((url) => splitUrl(url).host);
@@ -84,8 +84,9 @@ function followsLinkToUi({ method, url, headers }: Parameters<typeof pageRefusal
 }
 
 /**
- * Refuses gRPC calls that a web page makes with a certificate. After DNS rebinding, a page needs no
- * CORS permission for gRPC's content type, and the member's own pages do not use gRPC.
+ * Wraps `onCall` to refuse gRPC calls from web pages, which carry an `Origin` header. CORS normally
+ * blocks such calls, but DNS rebinding bypasses it, and would let a page use the browser's client
+ * certificate. The member's own web UI does not use gRPC.
  */
 export function refusingPages(onCall: (call: GrpcCall) => void): (call: GrpcCall) => void {
   return (call) => {
@@ -106,8 +107,8 @@ export function userHeader({ headers }: Pick<HttpRequest, 'headers'>, user: stri
 }
 
 /**
- * The maximum number of attempts at a call that fails with `authOldRevision`. Each such failure
- * means that users or roles have changed once more.
+ * The maximum number of attempts at a call that keeps failing with `authOldRevision`. It is reached
+ * only if users or roles change during every attempt.
  */
 const ATTEMPTS_MAX = 32;
 

@@ -120,7 +120,10 @@ export function writeCounted(
   });
 }
 
-/** Like `writeCounted`. Resolves when the chunk has been sent, or the response has closed. */
+/**
+ * Writes `chunk` and charges it to the call's memory account. Resolves when the chunk has been
+ * sent, or the response has closed.
+ */
 function written(exchange: Exchange, chunk: Uint8Array): Promise<void> {
   return new Promise((resolve) => {
     exchange.response.once('close', resolve);

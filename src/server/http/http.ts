@@ -43,7 +43,10 @@ export interface HttpDeps {
   readonly v2?: V2Api;
   /** The JSON gateway, or `null` with --enable-grpc-gateway=false. */
   readonly gateway: Gateway | null;
-  /** Whether the gateway is as strict as etcd 3.7's. It is the inverse of `hasLenientGateway`. */
+  /**
+   * Whether the gateway matches etcd 3.7's exactly: it has neither `/v3alpha` nor the error fields
+   * of older versions, and checks the certificate's common name on WebSocket upgrades too.
+   */
   readonly isStrict?: boolean;
   /** The settings for --ext-gateway-cert-auth. They are `null` or absent without that flag. */
   readonly certAuth?: CertAuth | null;
@@ -172,8 +175,9 @@ function openWebSocket(
   const client = connectionOf(request);
   const certificateUser = certificateUserOf(deps, client);
   const account = client.newAccount(path);
-  // etcd ignores a token in the headers of a WebSocket upgrade. We read it if the certificate names
-  // a user, because a token must take precedence over the certificate.
+  // etcd ignores a token in the headers of a WebSocket upgrade. We read it if the client
+  // certificate names a user, because the call would otherwise run as that user instead of the
+  // token's.
   const headerToken = certificateUser
     ? tokenOf(new HttpCaller(request, { client, account }))
     : null;
@@ -234,9 +238,9 @@ function gatewayPrefix({ isStrict }: HttpDeps): RegExp {
 }
 
 /**
- * As in etcd, while auth is enabled the gateway refuses a client whose certificate has a common
- * name, unless `certAuth` is set. Unlike in etcd, WebSocket upgrades skip this check, unless
- * `isStrict` is set.
+ * Whether a gateway request must be refused because its client certificate has a common name. As in
+ * etcd, that applies while auth is enabled; --ext-gateway-cert-auth lifts the rule. etcd also
+ * checks WebSocket upgrades, which we do only if `isStrict` is set.
  */
 function hasCommonNameOnGateway(
   deps: HttpDeps,
@@ -282,8 +286,9 @@ function hostAllowed(
 const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';
 
 /**
- * etcd lets origins outside --cors write and open watches, and only omits the CORS headers. With
- * the web UI enabled we reject those origins, as the UI user's browser also visits other sites.
+ * Whether a request's `Origin` is allowed. etcd executes requests from origins that --cors does not
+ * list, and only omits the CORS headers. With the web UI enabled we reject them: a browser can then
+ * reach the member, so any site that it visits could write keys or open watches.
  */
 function originAllowed({ page, cors }: HttpDeps, { headers }: Pick<HttpRequest, 'headers'>) {
   const { origin, host } = headers;

@@ -9,8 +9,9 @@ import type { PlainExchange } from '../../h2/plain-exchange.ts';
 import type { Exchange, HttpClient } from './http-exchange.ts';
 
 /**
- * Delays `serve` until the first chunk or the end of the body arrives. A mismatch with
- * Content-Length that shows by then is rejected, as in etcd, even if the handler ignores the body.
+ * Passes an HTTP/2 stream to `serve` as a request and a response, once the body's first chunk or
+ * its end has arrived. As in etcd, a body that already contradicts Content-Length at that point is
+ * thus rejected, even if the handler would not read it.
  */
 export function adaptExchange(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
   const request = new Http2Request(stream);

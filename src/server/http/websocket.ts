@@ -73,7 +73,8 @@ export function acceptWebSocket(
   open: (sink: LineSink) => MessageTarget,
 ): void {
   const isBearer = request.headers['sec-websocket-protocol']?.startsWith('Bearer') === true;
-  // Declared separately because the type definitions of `ws` lack some of these options.
+  // The type definitions of `ws` lack some of these options, so TypeScript would reject them as an
+  // object literal in the constructor call.
   const options = {
     noServer: true,
     clientTracking: false,

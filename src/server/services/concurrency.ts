@@ -79,7 +79,10 @@ async function leaveQueue(
   await remove(keepingWrites(caller)).catch(expectEtcdError);
 }
 
-/** Maps error codes other than Canceled to Unknown, as etcd's in-process client does here. */
+/**
+ * Wraps a handler so that every `EtcdError` but Canceled gets the code Unknown. etcd's Lock and
+ * Election services call an in-process client, which loses the codes in the same way.
+ */
 function withClientErrors<A extends unknown[], T>(
   run: (...given: A) => Promise<T>,
 ): (...given: A) => Promise<T> {
@@ -260,8 +263,8 @@ async function followLeaders(
   caller: Caller,
   output: Output<LeaderResponse>,
 ): Promise<void> {
-  // This is a separate function so that the leader's key-value pair can be garbage-collected while
-  // the call waits for the next change.
+  // `sendLeader` is a function, and not part of the loop below, so that the leader's key-value pair
+  // can be garbage-collected while the loop waits for the next change.
   const sendLeader = async () => {
     const found = await deps.kv.range(firstCreated(prefix), caller);
     if (caller.cancelled) throw errors.contextCanceled;
@@ -315,7 +318,9 @@ interface QueueEntry {
   readonly revision: Revision;
   /** Whether the key already existed, with a different value. */
   readonly hasOtherValue: boolean;
-  /** Whether the key is at the head of the queue. This is checked only if `readsFirst` is set. */
+  /**
+   * Whether the key is first in the queue. Always false unless `enqueue` was given `readsFirst`.
+   */
   readonly isFirst: boolean;
 }
 
@@ -334,7 +339,8 @@ async function enqueue(
   const also = readsFirst ? [rangeOp(firstCreated(prefixOf(name)))] : [];
   const lease = params.lease === NO_LEASE ? await newSession(deps.lease, caller) : params.lease;
   const renewal = params.lease === NO_LEASE ? null : renewOnce(deps.lease, lease);
-  // etcd does not wait for the lease renewal, and so may send the put to a leader that is gone.
+  // Only a live leader can renew the lease, so waiting for the renewal avoids sending the put to a
+  // leader that is gone. etcd does not wait.
   if (deps.rescuesWrites) await renewal;
   const key = `${name}/${hexId(lease)}` as Key;
   const written = deps.kv.txn(
@@ -465,9 +471,7 @@ function prefixOf(name: Key): Key {
   return `${name}/` as Key;
 }
 
-/**
- * Returns the range end for a prefix from `prefixOf`, whose final `/` is followed by `0` in ASCII.
- */
+/** Returns the range end for a prefix that ends in `/`. The next ASCII character is `0`. */
 function prefixEnd(prefix: Key): Key {
   return `${prefix.slice(0, -1)}0` as Key;
 }

@@ -52,7 +52,10 @@ export interface KvObserver {
   readServed(kind: 'range' | 'readonlyTxn', seconds: number, ok: boolean): void;
   /** Reports a range's result and total latency, for the slow-request log. */
   rangeDone(request: RangeRequest, found: RangeResult | EtcdError, ms: number): void;
-  /** Like `rangeDone`, for a read-only transaction. `ms` excludes the wait for the read index. */
+  /**
+   * Reports a read-only transaction's outcome and latency, for the slow-request log. `ms` excludes
+   * the wait for the read index.
+   */
   txnDone(request: TxnRequest, outcome: TxnOutcome | EtcdError, ms: number): void;
 }
 

@@ -49,8 +49,9 @@ interface Attempt<T> extends ReadSize {
 }
 
 /**
- * The most memory that a read reserves on the basis of its estimated size, which may be far off. It
- * is just enough to put a long range into a larger size class than reads of single values.
+ * The most memory that a read reserves on the basis of its estimated size, which may be far off.
+ * Response memory is divided into size classes. This amount just lifts a long range out of the
+ * class that reads of single values use, so that it does not compete with them.
  */
 const FORECAST_BYTES_MAX = classBytesMax(limits.stepBytesMax) + 1;
 

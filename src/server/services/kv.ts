@@ -205,8 +205,9 @@ async function streamRange(
 }
 
 /**
- * Whether the request sorts by a target other than the key and fits in one chunk. etcd sorts each
- * chunk, which loses keys if there are several, so we send larger results in key order.
+ * Whether the request sorts by a target other than the key, and its result fits in one chunk. We
+ * honor the sort only then, and send larger results in key order. etcd sorts chunk by chunk, and
+ * loses keys if the result has several chunks.
  */
 async function isSortedWhole(
   stream: RangeStream,
@@ -264,8 +265,8 @@ async function streamChunks(
       { kvs, revision: header.revision },
       context.config.maxRequestBytes,
     );
-    // Drop the rows, which would otherwise stay in memory during the `await`. The transport has its
-    // own copy of the short ones.
+    // Drop the sent pairs, which would otherwise stay in memory during the `await`. The transport
+    // has copied the short pairs, so they would be held twice.
     kvs.length = 0;
     await (output.bufferedBytes > context.responses.streamBytesMax
       ? drained(output, caller)
@@ -275,10 +276,11 @@ async function streamChunks(
 }
 
 /**
- * Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. If there is
- * no response memory for that many and `mayShrink` is set, it reads fewer instead of waiting, and
- * returns the lowered count as `keys`. So a stream does not wait for other clients' large
- * responses, and a client can read its own streams in any order.
+ * Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end.
+ *
+ * If response memory is short and `mayShrink` is set, it reads fewer pairs instead of waiting, and
+ * returns the lowered count as `keys`. The stream is thus not blocked by large unread responses,
+ * whether they belong to other clients or to its own client's other streams.
  */
 async function readChunk(
   { context, caller }: RangeStream,

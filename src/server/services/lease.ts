@@ -46,7 +46,10 @@ export interface LeaseService extends Service<typeof Lease> {
   ): Promise<LeaseKeepAliveResponse>;
   /** The synchronous fast path of `renew`. Returns `null` if the caller must use `renew`. */
   renewNow(request: LeaseKeepAliveRequest): LeaseKeepAliveResponse | null;
-  /** Called once per heartbeat interval. */
+  /**
+   * Detects that this member has stalled, after which it must confirm its leadership before it
+   * renews a lease. Called once per heartbeat interval.
+   */
   tick(nowMs: number): void;
 }
 
@@ -66,8 +69,9 @@ export function createLease(
   const stallMsMax = STALL_HEARTBEATS * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
   /**
-   * The number of stalls so far: ticks that came late, or while the quorum check was overdue.
-   * `confirmedStall` is its value when leadership was last confirmed.
+   * Counts the stalls during which this member may have lost leadership unnoticed. A tick is a
+   * stall if it comes late, or if Raft's quorum check is overdue. `confirmedStall` is the count at
+   * which a quorum last confirmed the leadership.
    */
   let stalls = 0;
   let confirmedStall = 0;
@@ -101,7 +105,7 @@ export function createLease(
     check: () => Promise<void>,
     arrivedMs: number,
   ): Promise<number> {
-    // A missing lease may have a grant that is committed but not yet applied.
+    // If the lease is unknown, catch up first: its grant may be committed but not yet applied.
     if (!renewsFast || leaseOf(id) === null) await primary.caughtUp();
     await check();
     return primary.renew(id, arrivedMs);
@@ -178,7 +182,8 @@ export function createLease(
       if (!keys) return { header: header(), id, ttl, grantedTtl, keys: [] };
       // Yield first: applying one entry may wake many calls, and a lease may have 100 000 keys.
       await yieldToLoop();
-      // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
+      // Unlike etcd, check read permission on the keys that the leader returned. They may include
+      // keys that this member has not yet attached to the lease.
       const named = { keys: orderPolicy?.shuffled('map', found.keys) ?? found.keys };
       await checkLeases(access, caller, 'read', () => [named]);
       return { header: header(), id, ttl, grantedTtl, ...named };
@@ -194,8 +199,8 @@ export function createLease(
     },
 
     tick(nowMs) {
-      // An overdue quorum check counts as a stall too, because the check may pass on responses that
-      // were sent before another leader was elected.
+      // An overdue Raft quorum check counts as a stall, like a late tick. Even if the check then
+      // passes, it may rest on responses that followers sent before they elected another leader.
       if (nowMs - tickedMs >= stallMsMax || replica.isQuorumOverdue) stalls++;
       tickedMs = nowMs;
     },
@@ -260,7 +265,8 @@ function keepAlive(
 
 /**
  * Rejects unless the caller has permission `how` on every key attached to these leases. A lease has
- * no owner, so only its keys matter. Administrators pass even if the auth revision has changed.
+ * no owner, so only its keys matter. Except for administrators, it also rejects if users or roles
+ * change during the check.
  */
 async function checkLeases(
   access: Access,

@@ -68,8 +68,8 @@ export function createMaintenance(
     work: () => Promise<T>,
     ended: (seconds: number) => void,
   ): Promise<T> => {
-    // A hash keeps running after its client has cancelled. `wanted` does not count such a hash, so
-    // a new request waits for it instead of failing.
+    // A hash computation keeps its slot after its client has cancelled. `hashes.wanted` counts only
+    // uncancelled calls, so a new request waits for such a slot instead of being refused.
     if (hashes.wanted >= limits.hashesMax) return Promise.reject(errors.tooManyRequests);
     return hashes.run(caller, async () => {
       await authorizeAfterWait(context, caller);

@@ -7,7 +7,10 @@
 import type { Log } from '../../log/log.ts';
 import type { Caller } from '../calls/access.ts';
 
-/** The flag is suggested if a host is refused again after this long, with no success in between. */
+/**
+ * `--ext-open-member-list` is suggested once a host's MemberList calls have been refused for this
+ * long, with no success in between.
+ */
 const PERSISTS_MS = 10_000;
 /** A refusal is forgotten after this long, as its client may have logged in at another member. */
 const FORGET_MS = 60_000;

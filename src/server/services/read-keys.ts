@@ -34,8 +34,8 @@ export function readKeys<T>(
     return refused;
   };
   if (isSerializable(request)) return access.guard(caller, check, read);
-  // The barrier takes the caller in order to imitate how etcd fails reads at a leader change. A
-  // KeySizes request (it has `keyRevision`) passes none, because etcd has no such method.
+  // Given a caller, `readBarrier` can imitate how etcd fails reads at a leader change. Omit the
+  // caller for a KeySizes request (recognized by `keyRevision`), because etcd has no such method.
   return replica.readBarrier('keyRevision' in request ? undefined : caller).then(
     () => access.guard(caller, check, read),
     (error: unknown) => {

@@ -1,7 +1,7 @@
 /**
  * Limits how many calls of one kind run at once. Further calls queue until a slot is free or they
- * are cancelled. While calls are queued, a running call whose client has stopped reading is reset,
- * just as when calls wait for response memory.
+ * are cancelled. While calls are queued, a running call whose client has stopped reading is reset
+ * to free its slot.
  */
 
 import { errors } from '../../base/errors.ts';

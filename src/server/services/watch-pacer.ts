@@ -77,7 +77,8 @@ export class WatchPacer {
       this.#stopTimer ??= this.#clock.every(RELEASE_INTERVAL_MS, () => this.#releaseDue());
     } else if (watch.held.bytes + bytes > MERGED_BYTES_MAX) {
       this.release(watch);
-      // Do not hold this batch: the release above may have closed the stream.
+      // Send this batch instead of holding it. Sending the held events may have closed the stream,
+      // and no events may be held for a closed stream.
       return this.#send(watch, [batch], watch.sentMs);
     }
     watch.held.batches.push(batch);

@@ -87,7 +87,8 @@ export class EventEncoder {
     const ends: number[] = [];
     let headerEnd = 0;
     let eventsStart = 0;
-    // The batch points into the first receiver's response, which saves a copy of every value.
+    // Encode a whole response for the first watch that gets these events. The shared batch then
+    // consists of slices of that response, which saves copying every value.
     const response = encodeInPieces((w) => {
       encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#context, revision) });
       headerEnd = w.length;

@@ -136,7 +136,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
    * is refused memory, and doubles with each batch that is admitted.
    */
   #batchBytesMax = Number.POSITIVE_INFINITY;
-  /** Requests served since the stream's buffer was last within its limit. */
+  /** The number of consecutive requests that arrived while the stream's send buffer was full. */
   #requestsWhileFull = 0;
   /** Requests queued while a create request waits for its token to resolve, otherwise `null`. */
   #held: WatchRequest[] | null = null;
@@ -254,7 +254,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (watch === undefined) return;
     this.#byWatcher.delete(watcher);
     this.#pacer.release(watch);
-    // As in etcd, the ID stays taken until the client cancels it, and the header's revision is 0.
+    // As in etcd, a compacted watch keeps its ID until the client cancels the watch, and this
+    // response's header has revision 0.
     this.#send({
       header: headerAt(this.#context, 0),
       watchId: watch.id,
@@ -480,7 +481,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const started = clock.monotonic();
     try {
       const first = batches[0];
-      // Merged batches are too small to need fragments.
+      // Only a single batch can need fragmenting, because the pacer merges only small batches.
       if (fragment && first !== undefined && batches.length === 1 && first.ends.length > 1) {
         const bytesMax = config.maxRequestBytes + limits.grpcOverheadBytes;
         for (const part of this.#encoder.fragments(first, id, bytesMax)) this.#output.send(part);
