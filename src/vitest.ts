@@ -16,13 +16,19 @@ import {
 
 /** The fixtures of Vitest's `test`. */
 interface VitestFixture extends Fixture {
-  /** For all tests of a file or a suite: `test.override({ etcdOptions: { time: 'manual' } })`. */
+  /**
+   * The member's options for all tests of a file or a suite. Empty by default. Set them with
+   * `test.override({ etcdOptions: { time: 'manual' } })`.
+   */
   readonly etcdOptions: FixtureOptions;
 }
 
 /** The fixtures of Vitest's `clusterTest`. */
 interface VitestClusterFixture extends ClusterFixture {
-  /** For all tests of a file or a suite: `clusterTest.override({ etcdOptions: { size: 5 } })`. */
+  /**
+   * The cluster's options for all tests of a file or a suite. Empty by default. Set them with
+   * `clusterTest.override({ etcdOptions: { size: 5 } })`.
+   */
   readonly etcdOptions: ClusterFixtureOptions;
 }
 
@@ -56,8 +62,9 @@ export const test = vitestTest<VitestFixture, FixtureOptions>(
       body(row, { etcd, client }),
 );
 
-// `cluster` is not a fixture of `test`, whose `client` would then belong to another store. Vitest
-// would also refuse a project's own fixture of that name, if it has a wider scope.
+// Clusters have their own test function, because the `client` of `test` connects to the single
+// member. Also, if `test` defined `cluster`, Vitest would refuse a user's own fixture of that name
+// with a wider scope.
 /**
  * Like `test`, with the fixtures `cluster` and `client`. Each test that uses one gets a new
  * cluster, which has three members unless the option `size` is set.

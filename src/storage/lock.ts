@@ -26,7 +26,10 @@ export type Unlock = () => Promise<void>;
 
 const CLAIM = /^claim-(\d{1,9})-/;
 
-/** Creates `dir`, which holds nothing but the lock. Resolves with `null` if the lock is taken. */
+/**
+ * Locks `dir`, creating it if needed. The directory must be used for nothing else. Resolves with a
+ * function that unlocks it, or with `null` if it is already locked.
+ */
 export async function tryLock(dir: string): Promise<Unlock | null> {
   mkdirSync(dir, { recursive: true, mode: 0o700 });
   const own = claim(dir);
@@ -78,7 +81,7 @@ function isHeldHere(dir: string, name: string): boolean {
     // On Windows, stat and fstat can disagree about the device.
     return open.ino === named.ino && (open.dev === named.dev || process.platform === 'win32');
   } catch {
-    // The descriptor is not an open file here, or the claim was just released.
+    // The descriptor in the file's name is not open in this process, or the file was just removed.
     return false;
   }
 }

@@ -158,8 +158,8 @@ export class MemoryEngine implements Engine {
 
 class MemoryRows implements DurableRows {
   /**
-   * Where the rows are stored. A replacement has its own storage until it commits, and then uses
-   * the engine's.
+   * Where the rows are stored. Rows that are to replace the whole backend (`beginReplacement`) have
+   * their own storage until they are committed, and then use the engine's.
    */
   storage: Storage;
   readonly #commit: Commit;
@@ -285,7 +285,8 @@ function replaceChunk(chunk: Chunk, writes: readonly Write[], target: Chunk[]): 
     push(key, detached(value));
   }
   keep(null);
-  // Split evenly: cutting off full chunks would accumulate chunks of a single row.
+  // Split the rows into chunks of equal size. If chunks were filled to the maximum, each insert
+  // into a full one would split off another chunk of a single row.
   const chunkCount = Math.ceil(keys.length / CHUNK_ROWS_MAX);
   const size = Math.ceil(keys.length / chunkCount);
   for (let i = 0; i < chunkCount; i++) {

@@ -30,7 +30,10 @@ import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.t
 const STREAK_MIN = 4;
 /** A miss pauses read-ahead for this many reads. Rows still in LevelDB's memtable cause misses. */
 const BACKOFF_READS = 500;
-/** Rows are nearby if they share the bucket letter and 7 of the main revision's 8 bytes. */
+/**
+ * Two rows count as nearby if their keys share this many leading bytes: the bucket letter and 7 of
+ * the main revision's 8 bytes. Such rows are fewer than 256 revisions apart.
+ */
 const NEARBY_PREFIX = 8;
 /** Roughly what the block index of one table takes in memory. */
 const INDEX_BYTES = 256 * 1024;
@@ -182,15 +185,19 @@ function compareRowKey(bytes: Buffer, start: number, end: number, key: string): 
 }
 
 /**
- * Whether to fall back to LevelDB, which may still find the row: the table was compacted away, the
- * damage may be elsewhere in the block, or we ran out of file descriptors.
+ * Whether a normal LevelDB lookup may still find the row after read-ahead failed with `error`. It
+ * may if the table was compacted away, if the block is damaged (perhaps only in another row), or if
+ * the process ran out of file descriptors.
  */
 function isMiss(path: string, error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException;
   return code === 'EMFILE' || code === 'ENFILE' || isCorrupt(readError(path, error));
 }
 
-/** Reads a byte range. A short read goes unchecked, since it fails the caller's validation. */
+/**
+ * Reads a byte range of a file. The number of bytes read is not checked, because incomplete data
+ * fails the caller's validation anyway.
+ */
 function readRange(fd: number, start: number, end: number): Buffer {
   const bytes = Buffer.allocUnsafe(end - start);
   readSync(fd, bytes, 0, bytes.length, start);

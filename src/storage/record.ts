@@ -12,14 +12,14 @@ import { decodeKeyState, encodeKeyValue } from '../codec/key-value.ts';
 import { DecodeError } from '../codec/wire.ts';
 import { corrupt } from './errors.ts';
 
-/** LevelDB keys, or their first bytes, in ascending order. */
+/** The LevelDB key or key prefix of each kind of record, in ascending order. */
 export const Keys = {
   START: '\x00',
   ROW: '\x01',
   DIGEST: '\x02',
   HEAD: '\x03',
   BATCH: '\x04',
-  /** Prefix of the content sums (see `digests.ts`), which releases up to 0.4.0 do not read. */
+  /** Key prefix of the digests' sums of value checksums. Releases up to 0.4.0 ignore these keys. */
   CONTENT: '\x04c',
   END: '\x05',
 } as const;
@@ -96,7 +96,10 @@ export function checksumOf(bytes: Buffer, end: number = bytes.length): number {
   return bytes.readUInt32LE(end - CHECKSUM_BYTES);
 }
 
-/** Checksums a row's key and value. A large value's location is left out, so all members agree. */
+/**
+ * Returns a checksum of a record's key and value that is equal on all members. It does not cover
+ * where a large value is stored, which differs between members.
+ */
 export function contentOf(keySum: number, bytes: Buffer, end: number = bytes.length): number {
   const kindAt = end - TRAILER_BYTES;
   return bytes[kindAt] === POINTER

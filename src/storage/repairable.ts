@@ -14,7 +14,10 @@ export interface RepairableEngine extends Engine {
    * damage or `pace` rejects. If `onLost` is given, damaged large values are passed to it instead.
    */
   scrub(pace: Pace, onLost?: OnLost): Promise<void>;
-  /** Adds the sum of value checksums to digests that predate that field (see `digests.ts`). */
+  /**
+   * Computes the sum of value checksums for each range of rows whose digest lacks it, because
+   * release 0.4.0 or older wrote the range (see `digests.ts`).
+   */
   completeDigests?(pace: Pace): Promise<void>;
   /** Filters `lost` to the values that have not been deleted or rewritten since. */
   stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]>;

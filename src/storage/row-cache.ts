@@ -70,7 +70,8 @@ export class RowCache {
       return;
     }
     const hash = hashOf(key);
-    // Drop the old value, which would reappear if the young generation evicts this long row early.
+    // The young generation may evict a long row at any time. Delete the row from the old
+    // generation, or a lookup would then find its outdated value there.
     if (isLong(key, value)) this.#old.delete(key, hash);
     this.#young.set(key, hash, value);
     if (this.#young.bytes < this.#generationBytesMax) return;
@@ -88,7 +89,10 @@ export class RowCache {
 /** The admission filter takes at most 1 MiB, enough to remember a million rows. */
 const OFFERED_BITS_MAX = 2 ** 23;
 
-/** A bitmap of the hashes of recently offered rows. A collision only caches a row too early. */
+/**
+ * Remembers recently read rows in a bitmap of key hashes, so that a row is cached only on its
+ * second read. A hash collision is harmless: it caches a row on its first read.
+ */
 class AdmissionFilter {
   readonly #length: number;
   #bits: Uint8Array | null = null;
@@ -127,7 +131,7 @@ function isLong(key: RowKey, value: Uint8Array): boolean {
 /** A row position holds the offset in this many low bits, and the chunk number in the rest. */
 const OFFSET_BITS = 20;
 const CHUNK_BYTES_MAX = 2 ** OFFSET_BITS;
-/** The first chunks are small, because most stores are small. */
+/** The smallest size of a chunk. Chunks grow with the cache, because most stores are small. */
 const CHUNK_BYTES_MIN = 2 * PACKED_BYTES_MAX;
 /** The header before a packed row's key: the lengths of key and value, two bytes each. */
 const HEAD_BYTES = 4;
@@ -197,7 +201,7 @@ class Generation {
       this.#long.set(key, detached(value));
       return;
     }
-    // Check the size first, because `Map.delete` would hash the key again.
+    // Skip the deletion if the map is empty, which saves `Map.delete` from hashing the key.
     if (this.#long.size > 0) this.#long.delete(key);
     const table = this.#tableOf(hash);
     const { slots } = table;

@@ -66,7 +66,10 @@ class Staged {
   readonly #others = new Map<RowKey, Uint8Array | null>();
   /** The staged keys for which the engine may hold a large value. */
   readonly #large = new Set<RowKey>();
-  /** Checksums of deleted rows of the append-only bucket, which save the engine a lookup. */
+  /**
+   * The checksums of rows deleted from the append-only bucket. The engine subtracts them from its
+   * digests (sums of row checksums), and would otherwise have to read each deleted row.
+   */
   readonly checksums = new Map<RowKey, number>();
 
   get size(): number {
@@ -110,8 +113,8 @@ class Staged {
   *all(): Generator<RowWrite> {
     for (let at = 0; at < this.#addedKeys.length; at++) {
       const value = this.#addedValues[at] ?? null;
-      // A row added and deleted in one batch never reached the engine. It must have no checksum, so
-      // that the engine looks it up instead of subtracting it from a digest.
+      // Pass no checksum, so that the engine checks whether a deleted row exists. A row added and
+      // deleted in one batch was never stored, and must not be subtracted from the engine's sums.
       yield {
         key: this.#addedKeys[at] as RowKey,
         value,
@@ -150,7 +153,10 @@ export class RowTable implements StagedRows {
   readonly #engine: DurableRows;
   readonly #cache: RowCache;
   readonly #options: RowTableOptions;
-  /** Holds copies of staged values. Those of bucket `key` are already pooled by `WriteTxn`. */
+  /**
+   * Holds copies of staged values, so that they do not keep larger buffers alive. Values of bucket
+   * `key` need no copy, because `WriteTxn` has already pooled them.
+   */
   readonly #pool = new CopyPool();
   #staged = new Staged();
   #stagedBytes = 0;
@@ -217,7 +223,8 @@ export class RowTable implements StagedRows {
   }
 
   getExisting(key: RowKey, isBulk: boolean): Uint8Array | null {
-    // During read-ahead, skip the lookups in memory: the next row is most likely in the same block.
+    // If the previous row came from read-ahead, this one is most likely in the same table block, so
+    // try that block before the staged rows and the cache.
     const held = this.#isReadingAhead ? undefined : this.#inMemory(key);
     if (held !== undefined) return held;
     const ahead = this.#engine.readAhead?.(key) ?? null;
@@ -262,8 +269,8 @@ export class RowTable implements StagedRows {
     this.#liveBytes -= key.length + bytes;
     this.#liveRows--;
     this.#stage(key, null, bytes);
-    // The checksum must be that of the value in the engine. Only an append-only row guarantees
-    // this, because any other row may have been overwritten since the last flush.
+    // Passing the deleted value's checksum saves the engine a read. Do so only for append-only
+    // rows: any other may have changed since the last flush, and differ from the engine's copy.
     if (checksum !== undefined && key.charCodeAt(0) === APPEND_ONLY) {
       this.#staged.checksums.set(key, checksum);
     }
@@ -351,9 +358,9 @@ export class RowTable implements StagedRows {
   }
 
   /**
-   * Yields the rows in flight. There may be very many, so the cache is updated as the engine
-   * consumes them, which is safe because rows in flight shadow the cache. Rows of the append-only
-   * bucket are cached only when read. Otherwise all history would pass through the cache.
+   * Yields the rows of the current flush, and updates the cache row by row, as there may be very
+   * many. A partly updated cache is safe, because lookups try the rows in flight first. Rows of the
+   * append-only bucket are cached only when read, or every revision would pass through the cache.
    */
   *#batch(own: readonly RowWrite[]): Generator<RowWrite> {
     for (const row of this.#inFlight.all()) {
@@ -375,7 +382,8 @@ export class RowTable implements StagedRows {
     this.#stagedBytes += value === null ? 0 : value.length;
     this.#stagedBytes -= before === undefined ? -key.length : before === null ? 0 : before.length;
     this.#staged.set(key, value, formerBytes);
-    // Do not sum deletions from the append-only bucket: each member compacts at its own pace.
+    // `writes` holds checksums that a replay of the same entries must reproduce. Leave out
+    // deletions from the append-only bucket, because each member compacts at its own pace.
     const isSummed = this.writes !== null && key.charCodeAt(0) !== APPEND_ONLY;
     const part = isSummed ? partOf(key) : null;
     if (part === null) return;

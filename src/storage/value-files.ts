@@ -26,7 +26,10 @@ import {
 export const ENTRY_HEADER_BYTES = 8;
 /** `drain` ends the current file once it has at least this size. */
 const FILE_BYTES = 32 * 1024 * 1024;
-/** A file is collected only if its garbage is this many bytes above the threshold fraction. */
+/**
+ * A value file is garbage-collected only if its dead bytes exceed the allowed fraction of its size
+ * by at least this margin.
+ */
 const GARBAGE_BYTES_MIN = 64 * 1024;
 const PENDING_BYTES_MAX = 8 * 1024 * 1024;
 
@@ -40,7 +43,7 @@ export interface ValueFile {
   isCollected: boolean;
 }
 
-/** The accounting of value files, stored with every batch. */
+/** The last file number used, and each value file's total and live size. Saved with every batch. */
 export interface ValueFilesState {
   readonly lastNumber: number;
   readonly files: readonly (readonly [number: number, bytes: number, liveBytes: number])[];
@@ -228,7 +231,10 @@ export class ValueFiles {
     await rm(valueFilePath(this.#database, number), { force: true });
   }
 
-  /** Returns finished, uncollected files whose garbage is well over `fraction` of their size. */
+  /**
+   * Returns the files worth garbage-collecting: those whose dead bytes exceed `fraction` of their
+   * size by `GARBAGE_BYTES_MIN`. Skips the file being written, and files already tried.
+   */
   sparse(fraction: number): readonly ValueFile[] {
     return [...this.#files.values()].filter(
       (file) =>

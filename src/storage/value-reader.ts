@@ -27,7 +27,10 @@ export function valueChecksum(value: Uint8Array): number {
 /** Caches the checksums of large values, so that each is computed only once. */
 const knownChecksums = new WeakMap<Uint8Array, number>();
 
-/** Checksums an immutable value. For a large one, this is the checksum in its pointer. */
+/**
+ * Returns a value's checksum. A large value gets the same CRC-32 as in its value-file pointer. That
+ * result is cached, so the value must not change afterwards.
+ */
 export function checksumOnce(value: Uint8Array): number {
   if (value.length < limits.largeValueBytesMin) return crc32c(value);
   const checksum = knownChecksums.get(value) ?? valueChecksum(value);

@@ -94,7 +94,10 @@ export class View {
     return new View(level.path, { ...pinned, release }, digests.copy());
   }
 
-  /** Reads the files of a view that is open elsewhere, without pinning them again. */
+  /**
+   * Recreates a view from the result of its `files()`, as in another process. The original view
+   * must stay open, because only the original keeps the files from being deleted.
+   */
   static of({ path, runs, batches, digests }: ViewFiles): View {
     const buffers = batches.map((one) => Buffer.from(one.buffer, one.byteOffset, one.length));
     const pinned = { runs, batches: buffers, release: async (): Promise<void> => {} };
@@ -147,7 +150,8 @@ export class View {
         found.push(row);
         bytes += row.key.length + row.value.length;
         if (found.length < limit && bytes < bytesMax) continue;
-        // Stopping the walk early skips the last digest check, so verify the returned range here.
+        // A walk detects missing rows only at the end of each digest's key range, which this early
+        // return may not reach. So read the returned range again, to complete that check.
         for await (const _ of this.#chunks({ from: range.from, to: `${row.key}\0` }));
         return found;
       }
@@ -180,7 +184,10 @@ export class View {
     }
   }
 
-  /** Reads the whole range of each digest, so it may yield rows before and after `range`. */
+  /**
+   * Yields the verified rows of `range` in chunks. It may also yield rows just outside `range`,
+   * because a digest (a checksum over a range of rows) can only be checked against all its rows.
+   */
   async *#chunks(range: KeyRange & Pick<WalkRange, 'isTransient'>): AsyncGenerator<Chunk> {
     const check = new DigestCheck(this.#path, this.#digests, range);
     const prefix = commonPrefix(range);

@@ -13,7 +13,7 @@ import { withinMemory } from '../base/memory-limit.ts';
 
 /** The memory budget for the write buffers of all connections together. */
 const PIECES_BYTES_MAX = withinMemory(Number.POSITIVE_INFINITY, 1 / 16);
-/** The size of a TLS record. */
+/** The smallest size to which writes are split, which is that of one full TLS record. */
 const PIECE_BYTES_MIN = 16 * 1024;
 
 type Done = (error?: Error | null) => void;

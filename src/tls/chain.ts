@@ -27,7 +27,10 @@ type Path = readonly ParsedCertificate[];
 
 /** Go's limit on the number of candidate issuers tried for one peer. */
 const CANDIDATES_MAX = 100;
-/** A lower limit for candidates from the peer, whose keys may each take milliseconds to check. */
+/**
+ * The most candidate issuers tried among the certificates that the peer sent. It is stricter than
+ * Go's limit, because the peer can choose keys that each take milliseconds to check.
+ */
 const PRESENTED_CANDIDATES_MAX = 16;
 const USAGES = { server: oid('1.3.6.1.5.5.7.3.1'), client: oid('1.3.6.1.5.5.7.3.2') };
 const ANY_USAGE = oid('2.5.29.37.0');
@@ -60,7 +63,10 @@ class PathSearch {
    */
   #pathProblem: string | null = null;
 
-  /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
+  /**
+   * Parses all presented certificates. Throws `DerError` if Go could not parse one of them, even
+   * one that the chain does not need.
+   */
   constructor(presented: Presented, options: VerifyOptions) {
     const [leaf] = presented;
     this.#options = options;

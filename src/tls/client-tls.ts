@@ -66,8 +66,9 @@ export class ClientTls {
       return end(error, null);
     }
     const fail = (error: Error): void => {
-      // Safety: destroy this socket before the caller can destroy the TCP socket under it. In the
-      // other order Node frees the TLS state at once, and in `secureConnect` OpenSSL still uses it.
+      // Safety: destroy the TLS socket before the caller can destroy the TCP socket under it.
+      // Otherwise Node frees the TLS state at once, which is a use after free if this runs during
+      // `secureConnect`, while OpenSSL is still using that state.
       socket.destroy();
       end(error, null);
     };

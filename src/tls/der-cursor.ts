@@ -66,7 +66,10 @@ export class DerCursor {
     return content.subarray(1);
   }
 
-  /** Reads an OID as hex-encoded DER. Go allows arcs of more than 31 bits only in policies. */
+  /**
+   * Reads an OID as hex-encoded DER. `arcMax` is the largest value allowed for each of its dotted
+   * numbers. Go limits them to 31 bits, except in certificate policies.
+   */
   oid(arcMax = 2 ** 31 - 1): string {
     const { content, encoded } = this.item(Tag.OID);
     let arc = 0;

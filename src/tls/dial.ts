@@ -41,7 +41,10 @@ export function clientContext(
 
 let systemContext: SecureContext | null = null;
 
-/** Adds the system's CAs to options without a context. Node would use its bundled CAs instead. */
+/**
+ * Makes `options` trust the system's CAs, unless they already have a `secureContext`. By default
+ * Node would trust its bundled CAs.
+ */
 export function withSystemTrust<T extends Pick<ConnectionOptions, 'secureContext'>>(options: T): T {
   if (options.secureContext !== undefined) return options;
   const ignore = (): void => undefined;
@@ -72,7 +75,7 @@ export function connectVerified(given: ConnectionOptions, host: string): TLSSock
     if (presented === null) return void socket.destroy(new TlsError('tls: no certificate'));
     const problem =
       serverProblem(socket, presented, name, trust, realTimeMs()) ??
-      // Safety: only OpenSSL knows the revocation lists that a caller passed to Node.
+      // Safety: our own verifier ignores `options.crl`, so with CRLs OpenSSL must accept too.
       (options.crl ? openSslProblem(socket, presented[0], realTimeMs()) : null);
     if (problem !== null) socket.destroy(new TlsError(problem));
   });
@@ -119,7 +122,10 @@ function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number)
   return verifyFailure && chainError(verifyFailure, cert, nowMs);
 }
 
-/** Replaces the caller's PEM with the blocks that `readPem` finds in it. */
+/**
+ * Re-encodes the options `ca`, `cert`, `key` and `crl` with only their valid PEM blocks, so that
+ * OpenSSL reads the same blocks as our own parser.
+ */
 export function withNormalPem(options: ConnectionOptions): ConnectionOptions {
   const normal = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(normal);

@@ -188,7 +188,10 @@ function nameIn(cursor: DerCursor, isValid: (name: DerItem) => boolean): DerItem
   throw new DerError(`cannot parse ${JSON.stringify(text)}`);
 }
 
-/** Go treats a negative count as no constraint. */
+/**
+ * Returns how many certificates may follow before a policy constraint applies. As in Go, a negative
+ * count means that it never applies.
+ */
 function skipCount(count: number): number {
   return count < 0 ? UNLIMITED : count;
 }

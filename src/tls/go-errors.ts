@@ -55,7 +55,8 @@ export function chainError(
   const { code, message } = verifyFailure;
   const validityError = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
   if (validityError !== null) return VERIFY_FAILED + validityError;
-  // OpenSSL treats the certificate as self-signed without checking, and never looks for its CA.
+  // OpenSSL takes a certificate with the same subject as its issuer for self-signed, without
+  // checking the signature, and so never looks for its CA.
   if (code === 'DEPTH_ZERO_SELF_SIGNED_CERT' && !isSelfSigned(cert)) {
     const advice = 'it has the same subject as its issuer; reissue it with a different subject';
     return `${VERIFY_FAILED}${UNKNOWN_AUTHORITY} (${advice})`;
@@ -72,7 +73,10 @@ export function timeProblem(nowMs: number, notBefore: number, notAfter: number):
   return `certificate has expired or is not yet valid: current time ${stamp(nowMs)} is ${when}`;
 }
 
-/** The reason and the remedy, if OpenSSL's message is about its security level; otherwise null. */
+/**
+ * If OpenSSL's error message is about a weak signature hash or a short key, returns an explanation
+ * with the remedy. Otherwise returns null.
+ */
 export function weakness(message: string): string | null {
   if (/md too weak|digest algorithm too weak/.test(message)) {
     return 'a certificate is signed with SHA-1 or MD5; reissue it with SHA-256';

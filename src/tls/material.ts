@@ -22,7 +22,7 @@ export class TlsError extends Error {
   override readonly name = 'TlsError';
 }
 
-/** OpenSSL rejects a certificate or key. Go has no text for that, so the message is our own. */
+/** Thrown if OpenSSL rejects a certificate or key. Go has no such error, so the text is our own. */
 export class RejectedFileError extends TlsError {}
 
 /** A cached value computed from files. It is recomputed when any of the files changes. */
@@ -140,8 +140,8 @@ export class Material {
   }
 
   /**
-   * Whether to load the system's CAs, which is slow. A server without client auth needs them only
-   * to complete its own chain.
+   * Whether to load the system's CAs, which is slow. A server that does not verify clients needs
+   * them only to send its certificate's issuers, if its certificate file has none.
    */
   #needsSystemTrust(pair: KeyPair | null): boolean {
     if (this.#role === 'client' || this.#info.clientCertAuth) return true;
@@ -300,7 +300,7 @@ function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
       const key = createPrivateKey({ key: block.bytes, format: 'der', type });
       return isPaddedPkcs1(block.bytes) ? 'the key is followed by other data in its block' : key;
     } catch {
-      // Try the next form.
+      // The key is not in this format, so try the next one.
     }
   }
   return [block.label, ...(block.headers ?? [])].some((text) => text.includes('ENCRYPTED'))
@@ -380,7 +380,8 @@ function makeContext(info: TlsInfo, role: Role, pair: KeyPair | null, trust: Tru
   const min = info.minVersion === 'TLS1.3' ? 'TLSv1.3' : 'TLSv1.2';
   return createSecureContext({
     ...(pair && { cert: trust.toPresent(pair.cert.toString()), key: pair.key }),
-    // OpenSSL may pick the wrong one of two CAs with the same subject and fail; see server-tls.ts.
+    // If two CAs share a subject, OpenSSL may pick the wrong one and fail a valid client. A server
+    // then gives OpenSSL no CAs, which is safe because server-tls.ts verifies clients itself.
     ca: role === 'server' && trust.hasDuplicateSubjects ? [] : [...trust.pems],
     ciphers: openSslCiphers(info.cipherSuites),
     minVersion: min,

@@ -10,7 +10,10 @@ import { openSslProblem } from './material.ts';
 export interface Mistake {
   /** The error message. Safety: it never quotes an option, which may hold a private key. */
   readonly text: string;
-  /** If false, a server that asks for no client certificate still accepts the connection. */
+  /**
+   * Whether the mistake makes every connection fail. If false, it only matters to servers that ask
+   * for a client certificate.
+   */
   readonly isFatal: boolean;
 }
 

@@ -1,6 +1,7 @@
 /**
- * Validates the certificate policies along a path (RFC 5280, 6.1). Only the deepest level of the
- * policy tree is kept, because etcd requires no particular policy.
+ * Validates the certificate policies along a chain (RFC 5280, 6.1). etcd requires no particular
+ * policy, so it only matters whether any policy stays valid. The deepest level of the RFC's policy
+ * tree shows that, and the other levels are not kept.
  */
 
 import { oid } from './der-cursor.ts';

@@ -22,10 +22,13 @@ import { loadCertificate } from './x509.ts';
  */
 export type Presented = readonly [X509Certificate, ...X509Certificate[]];
 
-/** Whether this Node leaks certificate chains. Null until a peer sends one. Tests override it. */
+/**
+ * Whether `getPeerX509Certificate()` leaks the memory of a peer's chain in this version of Node.
+ * Null until a peer has sent more than one certificate. Tests override it.
+ */
 export const thisNode: { leaksChains: boolean | null } = { leaksChains: null };
 
-/** For each socket, a function that stops its recording and returns it. */
+/** For each socket, a function that stops recording its handshake and returns the recording. */
 const recordings = new WeakMap<TLSSocket, () => HandshakeRecording>();
 
 /** Starts TLS as the server. With `requestCert`, the caller must later call `takePresented`. */
@@ -79,7 +82,8 @@ function recorded(
 /** Returns the peer's certificates, or null if it sent none. Call it once, after the handshake. */
 export function takePresented(socket: TLSSocket): Presented | null {
   const recording = recordings.get(socket)?.();
-  // Safety: a resumed session has only the leaf certificate, without the rest of the chain.
+  // Safety: treat a resumed session as having no certificate. It keeps only the leaf, so its chain
+  // cannot be verified.
   if (socket.isSessionReused()) return null;
   const sent = recording?.certificates(socket.getCipher().standardName) ?? null;
   if (sent === null) return fromNode(socket);

@@ -39,7 +39,10 @@ export interface ServerTlsOptions {
   readonly fairQueue: Pick<FairQueue, 'waitForHandshake' | 'afterPoll'>;
   /** Returns the current time in milliseconds since the epoch. */
   readonly now: () => number;
-  /** The DNS resolver for `checksSource`. Without one, only a certificate's IP addresses match. */
+  /**
+   * Resolves a certificate's DNS names, to compare them with the client's address (`checksSource`).
+   * Without a resolver, only the certificate's IP addresses are compared.
+   */
   readonly resolver?: Resolver;
   readonly handshakeMsMax?: number;
   readonly handshakesMax?: number;
@@ -168,8 +171,9 @@ export class ServerTls {
     const [cert] = presented;
     const invalid = chainProblem(presented, { trust, role: 'client', nowMs: now() });
     if (invalid !== null) return invalid;
-    // If OpenSSL tried the wrong issuer, whether Node fails the handshake depends on when the last
-    // handshake messages arrive. Always refuse such a client, so that the result is consistent.
+    // The chain is valid, but OpenSSL's own check may have picked another CA with the same subject.
+    // Node then fails the handshake or not, depending on when the last messages arrive. Always
+    // refuse such a client, so that the result is consistent.
     if (openSslVerifyError(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;
@@ -268,7 +272,10 @@ class Handshake {
     raw.resume();
   }
 
-  /** Received bytes restart a socket's timeout, but must not extend the handshake's. */
+  /**
+   * Sets the socket's timeout to the time left until the handshake's deadline. Node restarts the
+   * timeout whenever bytes arrive, which would otherwise extend the deadline.
+   */
   readonly #keepDeadline = (): void => {
     this.#raw.setTimeout(Math.max(1, this.#endsMs - performance.now()));
   };

@@ -32,7 +32,10 @@ for (const name of ['ref', 'unref', 'setNoDelay', 'setKeepAlive'] as const) {
   };
 }
 
-/** Behaves as `secure(raw)` would, except that `raw` goes on emitting `data`. */
+/**
+ * Returns a TLS socket over `raw`, created by `secure`. A JavaScript stream sits between the two,
+ * so that `raw` still emits the encrypted input as `data` events.
+ */
 export function tapped(raw: Socket, secure: (transport: Duplex) => TLSSocket): TLSSocket {
   const transport = new Duplex({
     // Destroying the transport would discard data that is decrypted but not yet delivered.
@@ -77,7 +80,8 @@ function recordSplitter(): (chunk: Buffer) => Iterable<Buffer> {
   return function* (chunk) {
     for (let at = 0; at < chunk.length; ) {
       if (seen < header.length) chunk.copy(header, seen, at);
-      // `length` is wrong while the header is incomplete, but the chunk then ends first anyway.
+      // If the chunk ends inside the header, `length` is wrong. That is harmless: it is at least
+      // the header's size, so `part` is still the rest of the chunk.
       const length = header.length + header.readUInt16BE(3);
       const part = chunk.subarray(at, at + length - seen);
       at += part.length;

@@ -75,7 +75,7 @@ export function peerTls(config: Settings, log: Log, options: GenerateOptions): T
   });
 }
 
-/** Like `peerTls`, for client traffic. */
+/** Returns the client TLS settings. Throws if a generated certificate cannot be written. */
 export function clientTls(config: Settings, log: Log, options: GenerateOptions): TlsInfo {
   const info = clientInfo(config);
   if (!config.autoTls) return info;
@@ -188,7 +188,10 @@ interface SelfSignedOptions extends GenerateOptions {
   readonly hosts: readonly string[];
 }
 
-/** As in etcd, auto TLS discards related settings such as the trusted CA file. */
+/**
+ * Returns the settings for auto TLS, and generates a self-signed certificate if none exists. As in
+ * etcd, related settings such as the trusted CA file are discarded.
+ */
 function selfSignedInfo(config: Settings, log: Log, options: SelfSignedOptions): TlsInfo {
   const { side, hosts, inMemory, nowMs } = options;
   const nothing = { ...NO_TLS, ...common(config), selfSigned: true };

@@ -110,7 +110,8 @@ function systemCertificates(role: 'server' | 'client'): readonly string[] {
   const directories = directory ? directory.split(delimiter) : SYSTEM_DIRECTORIES;
   const paths = new Set([...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)]);
   const found = [...paths].flatMap(bundledCertificates);
-  // Safety: a server never trusts Node's own CAs to verify its clients.
+  // Safety: a server verifies clients only against the CA files found above. It never adds Node's
+  // bundled CAs, the keychain or NODE_EXTRA_CA_CERTS.
   if (role === 'server') return found;
   const hasNoStore = found.length === 0 && !file && !directory;
   return [

@@ -83,7 +83,7 @@ class GatewayError extends Error {
 export class Gateway {
   user: string | null = null;
   #token: string | null = null;
-  /** The user of the browser's certificate, if the member has --ext-gateway-cert-auth. */
+  /** The user named by the browser's client certificate, with --ext-gateway-cert-auth. */
   #certificateUser: string | null = null;
   /** Called on logout, and when the member rejects a request as unauthenticated. */
   onLoggedOut: () => void = () => undefined;
@@ -268,7 +268,7 @@ export class Gateway {
     const receive = ({ result, error }: WatchResponse): void => {
       if (result === undefined) return end(error?.message ?? 'the watch was canceled');
       if (result.created === true) {
-        // A reconnection resumes here, even if no event has arrived yet.
+        // If the watch starts "now", note that revision, so that a reconnection misses no events.
         next ||= Number(result.header.revision) + 1;
         listener.onError(null);
         listener.created?.();
@@ -282,7 +282,8 @@ export class Gateway {
       if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
       const { events = [] } = result;
       if (events.length === 0) return;
-      // Resume after the last event, because the header is ahead while a watch catches up.
+      // A reconnection resumes after the last event. Using the header's revision would skip events,
+      // because it is ahead of them while the watch catches up.
       next = Number(events.at(-1)?.kv.mod_revision) + 1;
       listener.changes(
         events.map(({ type, kv }) => ({

@@ -37,7 +37,8 @@ function Keys({
   const [readAt, setReadAt] = useState(revision);
   const readKeys: ReadKeys = async (span, limit) => {
     const read = await gateway.keys(span, limit);
-    // `readAt` is the revision of the tree's oldest read, which may precede the first status.
+    // Keep `readAt` at the oldest revision at which any part of the tree was read. It starts at 0
+    // if the member has not reported its revision yet.
     setReadAt((last) => Math.min(last || read.revision, read.revision));
     return read;
   };
@@ -66,7 +67,7 @@ function Keys({
     if (revision === 0) return;
     if (readAt === 0) setReadAt((last) => last || revision);
     else if (revision !== readAt && tree.rows.length <= AUTO_REFRESH_ROWS_MAX) void refresh();
-    // `readAt` is a dependency because the revision may have advanced during a refresh.
+    // Run again when a refresh sets `readAt`, because the revision may have advanced meanwhile.
   }, [revision, readAt]);
   useShortcuts({ '/': () => search.current?.focus(), n: () => setNew(true) });
   const isStale = readAt !== 0 && revision > readAt && tree.rows.length > AUTO_REFRESH_ROWS_MAX;

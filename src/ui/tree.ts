@@ -30,7 +30,10 @@ export interface Folder {
   /** The key ranges that have not been read yet. */
   rest: readonly Span[];
   limit: number;
-  /** The subfolder in which the last page ended. The next page's count reveals its size. */
+  /**
+   * The subfolder in which the last page ended. `upToIt` counts the keys from that subfolder to the
+   * end of the range, so subtracting the next page's count gives the subfolder's size.
+   */
   partial: { readonly folder: Folder; readonly upToIt: number } | null;
   reading: Promise<void> | null;
   /** The last read failed. The view does not retry it on its own. */
@@ -174,7 +177,8 @@ export class Tree {
         const upToIt = count - keys.length + (last.keys ?? 0);
         folder.partial = { folder: last, upToIt };
       }
-      // Only a subfolder's first key is needed, so shrink the page if one filled most of it.
+      // One key is enough to list a subfolder, and reading its other keys is wasted. So request
+      // fewer keys next time if the last subfolder filled most of this page.
       const isWasteful = isInFolder && (last.keys ?? 0) > keys.length / 2;
       folder.limit = isWasteful
         ? Math.max(LIMIT_MIN, Math.floor(folder.limit / 4))
@@ -191,7 +195,8 @@ export class Tree {
 
   #add(folder: Folder, key: Bytes): void {
     const name = nameIn(key, folder.path.length);
-    // A name of only slashes is a key: as a folder, its prefix would also cover its siblings.
+    // A name with a trailing slash is a folder, unless it consists only of slashes. The prefix of a
+    // folder "/" would also match the keys of a sibling such as "/a/".
     if (!/[^/]\/$/.test(name)) {
       folder.children.push({ kind: 'key', path: key, name });
       return;

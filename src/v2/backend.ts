@@ -35,8 +35,9 @@ export const v2Backend: V2Backend = {
 };
 
 /**
- * Loads the store. If entries were applied but the rows have no store, it is marked incomplete: the
- * rows come from a backup, or from a server that skipped v2 entries.
+ * Loads the v2 store from the backend's rows. If entries were applied but no v2 rows exist, the
+ * backend came from a backup or from a server that skipped v2 entries. v2 data may then be missing,
+ * so the store is marked incomplete.
  */
 async function load(
   rows: Pick<Rows, 'walk'>,

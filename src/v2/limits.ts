@@ -22,7 +22,7 @@ export const v2Limits = {
   pendingBytesMax: withinMemory(64 * MIB, 1 / 8),
   /** The most bytes of writes that may queue while a large directory's rows are being deleted. */
   backlogBytesMax: 16 * MIB,
-  /** Listings above this size are rendered one at a time, in chunks of this size. */
+  /** Directory listings above this size are queued, and each is sent in chunks of this size. */
   chunkBytes: 64 * 1024,
   listingsQueuedMax: 1000,
 } as const;

@@ -1,6 +1,7 @@
 /**
- * Proposes v2 entries: writes within the size limit, and the SYNC entries that expire keys. It
- * picks a form that the other members can apply, and refuses when one of them would lose the data.
+ * Proposes v2 writes, and the SYNC entries that expire keys, in an encoding that the other members
+ * can apply. A write is refused if it would exceed the store's size limit, or if a member has no v2
+ * store and would lose the data.
  */
 
 import { assert } from '../base/assert.ts';
@@ -60,7 +61,10 @@ export class Replication {
     return this.store;
   }
 
-  /** Makes an incomplete store complete if the cluster has no v2 data. Rejects otherwise. */
+  /**
+   * Resolves once the v2 store may be served. If this member may have missed v2 entries, it first
+   * asks its peers, and rejects unless the cluster has no v2 data.
+   */
   async ready(): Promise<void> {
     if (this.store.missedUpTo > 0) await this.#prepare();
   }
@@ -84,9 +88,9 @@ export class Replication {
   }
 
   /**
-   * Resolves when the write is applied here. Rejects with a `KeyError` or an `EtcdError`. A write
-   * that waits for a leader is dropped if `caller` cancels, or it could later set an outdated
-   * expiry.
+   * Proposes a write, and resolves when this member has applied it. Rejects with a `KeyError` or an
+   * `EtcdError`. If `caller` cancels while there is no leader, the write is dropped: its expiry
+   * time is already fixed, and could be outdated by the time a leader is elected.
    */
   async write(request: V2Request, caller?: Cancellable): Promise<KeyEvent> {
     const pending = this.#pending;
@@ -121,8 +125,8 @@ export class Replication {
   }
 
   /**
-   * Called on every tick to propose a SYNC entry for expired keys. Only the leader proposes it,
-   * unless the leader's store is incomplete.
+   * Called on every tick to propose a SYNC entry, which deletes expired keys. Followers propose it
+   * only if the leader has missed v2 entries, and so does not know which keys expire.
    */
   async expire(): Promise<void> {
     const { lead, isLeader } = this.#replica;
@@ -158,7 +162,10 @@ export class Replication {
     return bytes;
   }
 
-  /** Whether the cluster version rules out members of etcd 3.4 and 3.5. */
+  /**
+   * Whether v2 entries use etcd-node's private encoding. They do once the cluster version rules out
+   * members of etcd 3.4 and 3.5, which need etcd's encoding.
+   */
   get #isPrivate(): boolean {
     return lacksV2(this.#replica.view().clusterVersion);
   }
@@ -198,7 +205,8 @@ export class Replication {
       const unseen = support.find('unknown');
       if (unseen !== undefined) throw unavailable(notSeen(unseen));
     }
-    // Go members do not apply ALIGN, so their v2 index would diverge from ours.
+    // An ALIGN entry sets the same v2 index on all etcd-node members. Go members do not apply it
+    // and would keep a different index, so propose it only if there are certainly none.
     const mayAlign = this.#isPrivate || support.find('go', 'unknown') === undefined;
     const isNeeded = isIncomplete || support.find('incomplete', 'unknown') !== undefined;
     if (emptyAt !== null && mayAlign && isNeeded) {

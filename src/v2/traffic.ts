@@ -82,7 +82,7 @@ export class Traffic {
     this.sent++;
     const follower = this.#follower(to);
     follower.success++;
-    // A follower may not respond to an append that has only a commit index.
+    // Time only appends with entries, because a follower might not respond to an empty one.
     if (entries.length > 0) follower.sentMs ??= this.#clock.monotonic();
   }
 

@@ -67,8 +67,8 @@ class History {
     if (type !== RecordType.SNAPSHOT) return true;
     const { index, term } = decodeWalSnapshot(data);
     if (index <= this.#after) return true;
-    // Safety: a restore writes a gapless log and a snapshot record of term 1, but its keys are in
-    // no entry. Replaying that log would produce an empty store.
+    // Safety: a snapshot record of term 1 is what a restore from a backup writes. Its log has no
+    // gap, but no entry holds the restored keys, so replaying it would produce an empty store.
     if (term === 1 || index > this.#taken + this.#pending.length) return false;
     this.isComplete = index === this.#upTo;
     return this.#terms.findLast((start) => start.index <= index)?.term === term;

@@ -41,7 +41,7 @@ const BUFFER_BYTES_INITIAL = 64 * 1024;
 
 /** An append mark's data is three u32s: the append's file offset, its length and a crc of both. */
 const MARK_DATA_BYTES = 12;
-/** Size of a frame that holds an append mark. Padding makes it the same for every crc. */
+/** Size of a frame that holds an append mark. Padding evens out the crc varint's varying length. */
 export const MARK_FRAME_BYTES = 32;
 
 export interface AppendMark {
@@ -95,7 +95,10 @@ export class FrameEncoder {
     this.#close(at + MARK_DATA_BYTES, length);
   }
 
-  /** Completes the mark and returns the append's bytes, which are valid until the next `begin`. */
+  /**
+   * Writes the append's offset and length into its first record, the append mark. Returns the
+   * append's bytes, which are valid until the next `begin`.
+   */
   finish(): Uint8Array {
     const at = this.#markData;
     assert(at >= 0, 'the append was begun');
@@ -149,7 +152,10 @@ export class FrameEncoder {
     return this.#end + WORD_BYTES + 2 + 6 + 1 + varintSize(size);
   }
 
-  /** Frames the data in the buffer. Moves it if the crc's varint is shorter than assumed. */
+  /**
+   * Completes the frame around the `size` bytes at offset `data`. `#openData` left 5 bytes for the
+   * crc's varint, so the data is moved back if the varint is shorter.
+   */
   #closeData(type: number, data: number, size: number): void {
     this.#crc = crc32c(this.#bytes, this.#crc, data, data + size);
     const crcBytes = varintSize(this.#crc);
@@ -200,11 +206,14 @@ export function plainCrcRecordSize(crc: number): number {
 export interface WalRecord {
   readonly type: number;
   readonly crc: number;
-  /** Aliases the segment's buffer. */
+  /** The record's payload. It shares memory with the buffer that the record was decoded from. */
   readonly data: Uint8Array;
 }
 
-/** Throws `DecodeError`. As in any protobuf, fields may be in any order or omitted if zero. */
+/**
+ * Decodes a WAL record, or throws `DecodeError`. As in any protobuf message, fields may be in any
+ * order, or omitted if zero.
+ */
 export function decodeRecord(bytes: Uint8Array): WalRecord {
   const r = new Reader(bytes);
   let type = 0;
@@ -223,7 +232,7 @@ export function decodeRecord(bytes: Uint8Array): WalRecord {
 type FrameStatus =
   /** A whole frame; its record is not parsed yet. */
   | { readonly kind: 'frame'; readonly record: Uint8Array; readonly end: number }
-  /** A zero word, or the end of the file where a frame would begin. */
+  /** There are no more frames: the length word is zero, or the file ends here. */
   | { readonly kind: 'end' }
   /** The file ends inside the frame. */
   | { readonly kind: 'short' }

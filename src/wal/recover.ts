@@ -29,7 +29,10 @@ export interface RecoveredLog {
 const EMPTY_STATE: HardState = { term: 0, vote: null, commit: 0 };
 const EMPTY_LOG: SnapshotMetadata = { index: 0, term: 0, confState: EMPTY_CONF_STATE };
 
-/** `names` are all segments, ascending. Throws `WalCorruptError`. */
+/**
+ * Reads the last snapshot record, the entries after it and the hard state. `names` must list all
+ * segments, oldest first. Throws `WalCorruptError` if the WAL is damaged.
+ */
 export async function recoverLog(
   disk: Disk,
   dir: string,

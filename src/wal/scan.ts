@@ -61,7 +61,10 @@ class RecordVerifier {
   offset = 0;
   /** Offset just past the last record. Unlike `offset`, it does not advance over trailing zeros. */
   recordsEnd = 0;
-  /** Where the last append ends, by its mark. Starts at 1 so that a file without records fails. */
+  /**
+   * The end offset declared by the last append mark. The scan fails if the records end before it,
+   * so the initial value of 1 rejects a file without records.
+   */
   appendEnd = 1;
   #crc: number | null = null;
 

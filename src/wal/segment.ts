@@ -80,8 +80,8 @@ interface SnapshotRecord {
 export interface Segment {
   readonly name: SegmentName;
   /**
-   * In the order written; a later entry overwrites earlier ones at the same or a higher index.
-   * Entries before the last committed snapshot may be omitted.
+   * The segment's entries in the order written. A later entry overwrites earlier ones at the same
+   * or a higher index. Entries before the last committed snapshot may be omitted.
    */
   readonly entries: readonly Entry[];
   readonly snapshots: readonly SnapshotRecord[];
@@ -93,7 +93,10 @@ export interface Segment {
   readonly crc: number;
   /** Offset just past the last valid frame. */
   readonly end: number;
-  /** Offset of the last append, the only one that may be unsynced; `end` if there is no mark. */
+  /**
+   * The offset at which the last append begins, or `end` if the segment has no append mark.
+   * Everything before that append is known to be synced.
+   */
   readonly appendStart: number;
   /** The end offset in the last append mark; null if there is no mark. */
   readonly appendEnd: number | null;
@@ -160,7 +163,10 @@ class SegmentReader {
     }
   }
 
-  /** A segment gets its name only when its header is durable, so the header cannot be torn. */
+  /**
+   * Whether the valid frames, which stop at `end`, include the whole segment header. A crash cannot
+   * tear the header, because it is synced before the file is renamed into place.
+   */
   isHeaderComplete(end: number): boolean {
     const inHeader = this.append !== null && this.append.start === 0 && end < this.append.end;
     return this.#metadata !== null && !inHeader;
@@ -202,7 +208,8 @@ class SegmentReader {
   #crcRecord(record: WalRecord, length: number, offset: number): StopReason | null {
     // As in etcd, any value is accepted while the rolling crc is still 0.
     if (this.#crc !== 0 && record.crc !== this.#crc) return 'crc chain mismatch';
-    // The rolling crc omits this record, so it must be exactly an append mark or plain crc record.
+    // The rolling crc does not cover a crc record's own bytes. To detect damage, accept only its
+    // two valid forms: an append mark, or a record without data.
     const mark = appendMarkOf(record, offset);
     if (mark === null && length !== plainCrcRecordSize(record.crc)) return 'malformed record';
     if (mark !== null) this.append = mark;
@@ -236,7 +243,8 @@ class SegmentReader {
 
   /** Drops the entries before a committed snapshot, since recovery starts there or later. */
   #dropBefore(index: Index): void {
-    // An earlier record of the same snapshot marks where it replaced the log, and must stay.
+    // A snapshot may be recorded twice. Drop nothing at the second record, because recovery needs
+    // the first to know where the snapshot replaced the log.
     if (this.#snapshots.some(({ metadata }) => metadata.index === index)) return;
     const needed = this.#entries.findLastIndex((at) => this.#entryAt(at).index <= index);
     if (needed <= 0) return;
@@ -258,9 +266,10 @@ class SegmentReader {
   }
 }
 
-// The crc does not cover a record's type, and entries and hard states begin with three varints.
-// These checks detect a corrupt type: a vote read as a term is usually huge, and an entry read as a
-// hard state has its data left over.
+// The crc does not cover a record's type, so a corrupt type can turn a hard state into an entry, or
+// the reverse. Both begin with three varints and would decode, so the next two functions check the
+// result. A hard state read as an entry has its vote, usually a huge member ID, as the term. An
+// entry read as a hard state has bytes left over.
 
 export function decodeCheckedEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);

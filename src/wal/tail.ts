@@ -44,7 +44,10 @@ export interface Stop {
   readonly reason: StopReason;
   /** Offset of the invalid frame, or of where the next frame would begin. */
   readonly offset: number;
-  /** End of the invalid frame, capped at the file's end. A bad length word counts as the frame. */
+  /**
+   * The end offset of the invalid frame, capped at the file's end. If the frame's length word is
+   * malformed, this is the end of that word.
+   */
   readonly frameEnd: number;
 }
 
@@ -54,7 +57,10 @@ type TailStatus =
   | { readonly kind: 'torn'; readonly reason: string }
   | { readonly kind: 'corrupt'; readonly reason: string };
 
-/** `append` is the last append mark read before the stop. */
+/**
+ * Decides whether a segment ends cleanly, with a torn append or with corruption. `stop` is where
+ * parsing stopped, and `append` is the last append mark read before that.
+ */
 export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | null): TailStatus {
   const { offset, reason } = stop;
   const inside = append !== null && offset < append.end;
@@ -71,8 +77,9 @@ export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | nul
 }
 
 /**
- * Whether the invalid frame is a torn write of the empty append that follows a repair (`wal.ts`).
- * The check is needed only if that append extends past the end of the truncated one.
+ * Whether the invalid frame comes from a crash during an earlier repair, which truncates a torn
+ * append and writes an empty one (`wal.ts`). If the empty append extends past the torn one's
+ * declared end, it would otherwise be mistaken for later data, and so for corruption.
  */
 function isTornRepair(bytes: Buffer, stop: Stop, append: AppendMark): boolean {
   const end = stop.offset + MARK_FRAME_BYTES;

@@ -51,7 +51,7 @@ export interface WalOptions {
 interface WalBatch {
   readonly entries: readonly Entry[];
   readonly hardState: HardState | null;
-  /** False only for a hard state that changes nothing but the commit index. */
+  /** Whether the batch needs an fsync. False only if it changes nothing but the commit index. */
   readonly mustSync: boolean;
 }
 
@@ -74,7 +74,7 @@ export interface Recovered {
   readonly hardState: HardState;
   /** The consecutive entries after `snapshot`. */
   readonly entries: Entry[];
-  /** Has index 0 if there is no snapshot. */
+  /** The snapshot from which recovery starts. Its index is 0 if there is none. */
   readonly snapshot: SnapshotMetadata;
   readonly wal: Wal;
   /** Set if a torn, unacknowledged last append was truncated. */
@@ -86,7 +86,10 @@ const WALS_MAX_DEFAULT = 5;
 const INITIAL_PREALLOCATION_BYTES = 64 * 1024;
 /** Weight of the newest sync in the running averages of their durations and intervals. */
 const SYNC_WEIGHT = 1 / 8;
-/** Caps each interval between syncs, so that the average recovers quickly after an idle period. */
+/**
+ * A longer pause between syncs counts as this long in their average interval. Otherwise an idle
+ * period would keep the average high long after load returns.
+ */
 const IDLE_MS = 1000;
 const LARGEST_DECAY = 7 / 8;
 
@@ -280,7 +283,10 @@ export class Wal {
     return this.#failure;
   }
 
-  /** Bytes written since the last snapshot record. Recovered entries count only their data. */
+  /**
+   * The bytes written since the last snapshot record. For entries read at startup, only the payload
+   * is counted, without the framing.
+   */
   get bytesSinceSnapshot(): number {
     return this.#bytesSinceSnapshot;
   }
@@ -367,9 +373,10 @@ export class Wal {
     assert(metadata.index <= this.#latest.commit, 'a snapshot is of committed entries');
     this.#lastIndex = Math.max(this.#lastIndex, metadata.index);
     this.#frames.begin(this.#head);
-    // Safety: a received snapshot brings a commit index that the old log does not cover. A torn
-    // append must not keep that index without the snapshot record, so the record comes first, as in
-    // etcd. The record is repeated after the hard state, where release 0.4.0 expects it.
+    // Safety: with a snapshot from the leader, the hard state's commit index is beyond the old log,
+    // and is valid only with the snapshot record. As in etcd, write the record first, so that a
+    // torn append cannot keep the hard state alone. Repeat it afterwards, where release 0.4.0
+    // expects it.
     if (hardState !== null) this.#frames.snapshot(metadata);
     this.#frameState();
     this.#frames.snapshot(metadata);
@@ -536,8 +543,8 @@ export class Wal {
 
   #observeSync(start: number): void {
     const ms = this.#clock.monotonic() - start;
-    // Average only the syncs under load. The thread pool's latency on an idle member would inflate
-    // the average, and rule out syncing on the event loop.
+    // Update the average sync time only under load. On an idle member, the thread pool's latency
+    // would make the disk look too slow to sync on the event loop.
     if (this.#isUnderLoad) this.#syncMs += (ms - this.#syncMs) * SYNC_WEIGHT;
     this.#observer?.synced(ms / 1000);
   }
@@ -576,7 +583,8 @@ export class Wal {
   #prepareNext(): void {
     if (this.#next !== null) return;
     const next = this.#createNext();
-    // Stop further writes on failure, and avoid an unhandled rejection before `#cut` runs.
+    // Record a failure at once, which stops further writes. This also avoids an unhandled
+    // rejection, because `next` is not awaited until the segment is needed.
     next.catch((cause: unknown) => {
       this.#failure ??= cause;
     });
@@ -636,9 +644,9 @@ async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null
 }
 
 /**
- * Writes an append that holds only its mark, and returns its end offset. Recovery needs the end of
- * the previous append to tell a torn append from corruption (`tail.ts`). After a repair the last
- * mark has an outdated end, and etcd writes no marks.
+ * Writes an empty append, and returns its end offset. Recovery tells a torn append from corruption
+ * by the end offset in the previous append's mark (`tail.ts`). The empty append supplies a correct
+ * mark where there is none: after a torn tail was truncated, or in a WAL written by etcd.
  */
 async function appendEmpty(file: DiskFile, { end, crc }: Segment): Promise<number> {
   const frames = new FrameEncoder(crc);
@@ -649,7 +657,10 @@ async function appendEmpty(file: DiskFile, { end, crc }: Segment): Promise<numbe
   return end + mark.length;
 }
 
-/** Returns where the part starting at `from` ends. Parts bound how long the event loop blocks. */
+/**
+ * Returns the end index of the entries, from `from` on, that go into one write. A large batch is
+ * written in parts of about `walPartBytes`, so that it does not block the event loop for long.
+ */
 function partEnd(entries: readonly Entry[], from: number): number {
   let bytes = 0;
   let to = from;

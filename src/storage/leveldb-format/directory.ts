@@ -72,7 +72,10 @@ export function emptyLevels(): Levels {
   return Array.from({ length: LEVELS }, () => new Map());
 }
 
-/** Applies one record of a MANIFEST. `numbers` gets its numeric fields, by tag. */
+/**
+ * Applies one MANIFEST record: adds and removes tables in `levels`, and stores numeric fields, such
+ * as the log number, in `numbers` under their tags.
+ */
 export function applyEdit(
   record: Buffer,
   levels: Levels,
@@ -131,7 +134,7 @@ export async function verifyTables(directory: string, runs: readonly Run[]): Pro
 export interface Logs {
   /** The batches before the first one that is damaged or missing. */
   readonly batches: readonly Buffer[];
-  /** The prefix of each log that holds `batches`. */
+  /** The log files from which `batches` were read, each with the length of its intact part. */
   readonly parts: readonly IntactPart[];
   readonly damage: EngineError | null;
 }

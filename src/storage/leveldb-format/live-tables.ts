@@ -9,7 +9,10 @@ import { applyEdit, emptyLevels } from './directory.ts';
 import { LOG_BLOCK_BYTES, parseLog } from './log.ts';
 import type { TableFile } from './tables.ts';
 
-/** The most bytes that one `list` reads. A larger record (some 10 000 tables) is never read. */
+/**
+ * The most bytes of the MANIFEST that one call of `list` reads. A record larger than this, which
+ * would describe some 10 000 tables, is never read.
+ */
 const READ_BYTES_MAX = 1024 * 1024;
 
 /** A table with its first and last key, in latin1. */

@@ -109,5 +109,5 @@ export async function* loggedEntries(
   if (entries.length > 0) yield entries;
 }
 
-/** `Entries` copies four bytes at a time, and may read past the end of a value. */
+/** Spare bytes after a value, since `Entries` copies four at a time and may read past its end. */
 const PADDING = Buffer.alloc(4);

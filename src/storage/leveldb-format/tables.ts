@@ -153,12 +153,13 @@ class MergeCursor {
     return this.at >= this.entries.length && !this.#isDone;
   }
 
-  /** The end of the buffered entries that sort before the current key of `other`. */
+  /** Returns the index just past the last buffered entry that sorts before `other`'s key. */
   endBelow(other: MergeCursor): number {
     const { length } = this.entries;
     const isBelow = (i: number): boolean =>
       compareKeys(this.entries, i, other.entries, other.at) < 0;
-    // Usually all entries qualify or only a few: try the last, then search exponentially.
+    // Usually either all entries or only a few sort before `other`. So test the last entry first,
+    // and then search from the front in doubling steps.
     if (isBelow(length - 1)) return length;
     let step = 1;
     while (this.at + step < length && isBelow(this.at + step)) step *= 2;
@@ -455,7 +456,7 @@ export class Varints {
   }
 }
 
-/** The limits at which `Entries` is full, so that processing it takes about a millisecond. */
+/** A batch of `Entries` is full at this count or size, which takes about 1 ms to process. */
 const ENTRIES_PER_STEP = 2048;
 const BYTES_PER_STEP = 128 * 1024;
 const SPARE_BYTES = 8 * 1024;
@@ -640,7 +641,7 @@ export class Decoder {
   #isTaken = false;
   isPastRange = false;
 
-  /** A `null` range keeps every version of every key, as an index block requires. */
+  /** Decodes only the keys in `range`. With `null` it keeps every entry, as index blocks need. */
   constructor(range: EntryRange | null) {
     this.#range = range;
   }

@@ -277,7 +277,10 @@ function manifestOf(tables: readonly WrittenTable[]): Buffer {
   return logOf(Buffer.concat(parts));
 }
 
-/** Returns the first of levels 2 to 5 whose size limit is at least twice the data, or else 6. */
+/**
+ * Chooses the LevelDB level for the tables: the first of levels 2 to 5 whose size limit is at least
+ * twice their total size, or else level 6.
+ */
 function levelFor(tables: readonly WrittenTable[]): number {
   let bytes = 0;
   for (const table of tables) bytes += table.bytes;

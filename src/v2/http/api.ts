@@ -114,7 +114,10 @@ function routesOf(context: Context, polls: LongPolls): readonly Route[] {
   ];
 }
 
-/** The request line arrives as latin1, and some clients do not escape non-ASCII bytes. */
+/**
+ * Percent-decodes a path as UTF-8, or returns null if it is invalid. Some clients send unescaped
+ * non-ASCII bytes, which Node delivers as latin1, so those are escaped first.
+ */
 function decodePath(raw: string): string | null {
   if (!/[%\x80-\xff]/.test(raw)) return raw;
   try {

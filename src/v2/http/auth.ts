@@ -158,7 +158,8 @@ export class AuthEndpoints {
     await replication.ready();
     if (!isRead(call)) await replication.readBarrier();
     await requireRoot(this.#accounts, call);
-    // Drop a cancelled request: its client may have made a newer change through another member.
+    // Drop the request if it was cancelled during the waits above. Its client may since have made a
+    // newer change through another member, which this request would overwrite.
     if (call.cancelled) throw errors.contextCanceled;
   }
 }

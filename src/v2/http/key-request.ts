@@ -73,8 +73,8 @@ export function parseKeyRequest(call: Call, timestamp: () => bigint): KeyRequest
 }
 
 /**
- * Enforces the limits on keys. Gets and deletes skip this check, so that they work on any key
- * written through a Go member.
+ * Throws if a key is too long or too deeply nested. Gets and deletes skip this check, because such
+ * a key may have been written through Go's etcd, which does not have these limits.
  */
 export function checkKey(key: string): void {
   const { keyBytesMax, keyDepthMax } = v2Limits;

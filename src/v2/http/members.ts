@@ -64,7 +64,7 @@ export async function serveMembers(
   respond(call, 204, [], '');
 }
 
-/** Rejects unless the caller could list the members through v3. */
+/** Returns the cluster's members. Rejects if v3 auth does not allow the caller to list them. */
 export async function listMembers(context: Context, call: Call): Promise<readonly Member[]> {
   const { replica, config } = context;
   if (replica.view().auth.enabled && !config.extOpenMemberList) {

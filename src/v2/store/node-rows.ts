@@ -55,7 +55,8 @@ export class NodeRows implements RowBacklog {
   }
 
   /**
-   * Called after each entry. Stages the queued changes now if queueing is off or over its limit.
+   * Called after each applied entry. Stages all queued row changes now if queueing is disabled, or
+   * if the queue has grown beyond `backlogBytesMax`.
    */
   *settle(): Steps<void> {
     while (!this.isEmpty && (!this.#isAllowed || this.#queuedBytes > v2Limits.backlogBytesMax)) {

@@ -130,7 +130,7 @@ function withoutDefaults({ action, node, prevNode }: SavedEvent): KeyEvent {
   return { action, node: strip(node), prevNode: prevNode ? strip(prevNode) : undefined };
 }
 
-/** Stages the rows of a snapshot's store, or none if its sender did not have the store. */
+/** Stages the v2 store of a Raft snapshot as rows. Does nothing if the snapshot has no v2 store. */
 export function* restoreRows(rows: RowWriter, { data }: Snapshot): Steps<void> {
   const outer: SavedStore = data.length === 0 ? {} : JSON.parse(Buffer.from(data).toString());
   const { Root, CurrentIndex: index = 0, WatcherHub } = outer.EtcdNode ?? outer;

@@ -27,7 +27,10 @@ export function matchesHistory({ path, recursive }: Watched, event: KeyEvent): b
   return removesDirectory(event) && path.startsWith(key);
 }
 
-/** Whether `event` matches a wait by the rules for live events, as opposed to past ones. */
+/**
+ * Whether a new event wakes a `wait=true` request. It does if it is on the watched key, removes a
+ * directory above it or, for a recursive wait, is on a key below it that is not hidden (`/_`).
+ */
 export function matchesLive({ path, recursive }: Watched, event: KeyEvent): boolean {
   const { key } = event.node;
   if (isBelow(key, path)) return recursive && !key.includes('/_', path.length);
