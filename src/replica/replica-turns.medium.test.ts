@@ -613,8 +613,12 @@ describe('a stopped member', () => {
       expect([...before, ...after].map(({ value }) => value)).toEqual(
         Array(10).fill(errors.stopped),
       );
-      expect([peers.sent.at(-1)?.type, clock.timerCount, lone.fatal]).toEqual(['app-resp', 0, []]);
+      // After `abandon`, the timer still runs the member's background tasks, but no longer Raft.
+      await clock.advance(5000);
+      expect([peers.sent.at(-1)?.type, lone.fatal]).toEqual(['app-resp', []]);
       await expect(replica.flush()).rejects.toBe(errors.stopped);
+      await lone.whileRunning(replica.close());
+      expect(clock.timerCount).toBe(0);
     },
   );
 });
