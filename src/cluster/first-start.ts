@@ -288,8 +288,8 @@ export async function isCompatible(
   const own = must(parseVersion(SERVER_VERSION), 'the local version is valid');
   let low = must(parseVersion(MIN_CLUSTER_VERSION), 'a version');
   let high = own;
-  // Ask for the downgrade status only those members that responded to the version request. Each
-  // unresponsive member would cost another timeout.
+  // Only the members that responded to the version request are asked for the downgrade status.
+  // Each unresponsive member would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);
   const needsDowngrade = versions.some((reported) => {
     const version = parseVersion(reported?.cluster ?? '');

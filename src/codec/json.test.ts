@@ -273,7 +273,7 @@ describe('a request with malformed JSON', () => {
     expect(fault(RANGE, body)).toBe(text);
   });
 
-  it("is rejected for its nesting only beyond etcd's maximum depth", () => {
+  it("gets a nesting error only if it exceeds etcd's maximum depth", () => {
     const deep = (levels: number) => `{"x":${'['.repeat(levels)}${']'.repeat(levels)}}`;
     expect(fault(RANGE, deep(9999))).toBe('no fault');
     expect(fault(RANGE, deep(10_000))).toBe("invalid character '[' exceeded max depth");

@@ -88,7 +88,7 @@ describe('a member that lost its WAL', () => {
     expect(raft.lastIndex).toBe(0);
   });
 
-  test('ignores a confirmation of the leader that it had requested before a restart', () => {
+  test('ignores the response to a leadership check that it began before a restart', () => {
     const raft = confirmed(member(ONE), requestOf(member(ONE, [], 8n)));
     expect(exchange(raft, heartbeat())).toEqual([]);
   });

@@ -17,10 +17,6 @@
  * member's log therefore has every entry that was committed with its help before the loss. And a
  * candidate that got one of its forgotten votes can no longer win, because that candidate's log
  * lacks the proposal. docs/raft.md has the full argument.
- *
- * The *bootstrap entries* are the conf changes that each initial member of a cluster derives from
- * `--initial-cluster` and writes to its own log. A member that restarts with an empty data
- * directory and its original flags writes them again.
  */
 
 import { EMPTY_BYTES, type Term } from '../base/types.ts';
@@ -30,7 +26,8 @@ import type { Message } from './messages.ts';
 
 /**
  * The term of the bootstrap entries: the conf changes that each initial member of a new cluster
- * derives from `--initial-cluster`. As in etcd, the first leader is elected in a later term.
+ * derives from `--initial-cluster`. A member that restarts with an empty data directory and its
+ * original flags writes them again. As in etcd, the first leader is elected in a later term.
  */
 export const BOOTSTRAP_TERM: Term = 1;
 

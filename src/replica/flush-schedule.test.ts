@@ -181,7 +181,7 @@ describe('a backend flush', () => {
 });
 
 describe('a WAL snapshot record', () => {
-  it('is written once more than --snapshot-count entries have followed the last one', async () => {
+  it('is written when over --snapshot-count entries have followed the previous record', async () => {
     const { state, advance } = setUp();
     state.appliedIndex = 110;
     expect(await advance(0)).toEqual([]);

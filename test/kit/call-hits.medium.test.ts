@@ -16,7 +16,7 @@ async function withStaleToken(): Promise<Etcd> {
 }
 
 describe('a fault that is injected after a call executes (isCarriedOut)', () => {
-  it("skips a put that is refused for a stale auth token, and fails the client's retry", async () => {
+  it("does not fire on a put that is refused for a stale auth token, and fails the client's retry", async () => {
     await using etcd = await withStaleToken();
     const fault = etcd.fail({ method: 'put', ...LOST });
     await expect(etcd.client.put('a', '1')).rejects.toMatchObject({ code: 'DATA_LOSS' });
@@ -24,7 +24,7 @@ describe('a fault that is injected after a call executes (isCarriedOut)', () => 
     expect([fault.hits, fault.isActive, await etcd.dump()]).toEqual([1, false, { a: '1' }]);
   });
 
-  it('skips a put that is refused for a stale auth token, and blocks the response to the retry', async () => {
+  it('does not fire on a put that is refused for a stale auth token, and blocks the response to the retry', async () => {
     await using etcd = await withStaleToken();
     const hold = etcd.hold({ method: 'put', isCarriedOut: true });
     const put = etcd.client.put('a', '1');

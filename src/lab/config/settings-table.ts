@@ -123,7 +123,8 @@ const TABLE: readonly Row[] = [
   ['bootstrap/', 'initdb', 'enter', 'enter', ['rejoin']],
   ['bootstrap/', 'users initdb/(waldir|xlogdir|pgdata|pwfile|username|set|auth.*)', OUTSIDE, 'keep'],
   ['bootstrap/', 'initdb/.*', 'keep', 'keep'],
-  // Patroni runs these commands only to create the cluster, so omitting them affects no result.
+  // Patroni runs these commands only to create the cluster, so a lab that leaves them out reaches
+  // the same verdict.
   ['bootstrap/', 'method post_bootstrap post_init', PROGRAM, [PROGRAM, null]],
   ['bootstrap/', '.*', PROGRAM, 'keep'],
 ];

@@ -86,8 +86,8 @@ interface Touched {
  * Rejects a put of a key that the same branch also puts or deletes.
  *
  * As in etcd, deletes may overlap, and both branches of a nested transaction may put the same key.
- * A nested transaction's put is not checked against a later one's delete, and a delete with an
- * open-ended range is treated as empty.
+ * A put in one nested transaction is not checked against a delete in a later nested transaction. A
+ * delete with an open-ended range is treated as empty.
  */
 function checkIntervals(ops: readonly RequestOp[]): Touched {
   const deletes = new IntervalTree<Interval>();
