@@ -110,7 +110,9 @@ export const KINDS: Record<string, (target: Target) => Promise<Step> | Step> = {
   'v2 nodes':
     ({ url }) =>
     async (name, value) => {
-      const response = await fetch(`${url}/v2/keys/${name}?value=${value}`, { method: 'PUT' });
+      // As in etcd, the first request line of a connection has at most 4 KiB.
+      const body = new URLSearchParams({ value });
+      const response = await fetch(`${url}/v2/keys/${name}`, { method: 'PUT', body });
       expect(await response.json()).toMatchObject({ action: 'set' });
       // The node and its event each have a row.
       return WRITE + 1;
