@@ -114,7 +114,7 @@ export class Network {
   proposalDelayMs: () => number = () => 0;
   /** Whether the receiver ignores the message, as Go's etcd does with our extensions. */
   isIgnored: (message: Message) => boolean = () => false;
-  /** If set, a peer request that cannot get a response times out instead of failing early. */
+  /** If set, a lost peer request fails only at its timeout, or when the peer is reachable again. */
   isSilent = false;
   /** Whether the member on machine `from` finds its connections to member `to` refused. */
   isRefused: (from: number, to: MemberId) => boolean = () => false;

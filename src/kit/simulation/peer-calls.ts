@@ -25,6 +25,12 @@ interface Routes {
 export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerRequester {
   const { network } = routes;
 
+  function isReachable(url: string): boolean {
+    const port = routes.peerPorts.get(url);
+    if (port === undefined || port.proc.hasExited) return false;
+    return !network.link(from, port.machine).isCut && !network.link(port.machine, from).isCut;
+  }
+
   /** Sends a request. On a cut link it fails, or with `waits` is retransmitted as on TCP. */
   function request<T>(
     url: string,
@@ -33,16 +39,20 @@ export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerR
     handle: (api: PeerApi) => Promise<T>,
   ) {
     return new Promise<T>((resolve, reject) => {
+      const retransmit = (send: () => void): void => {
+        network.timeline.after(RETRANSMIT_MS, () => {
+          if (!signal.aborted && !proc.hasExited) send();
+        });
+      };
+      // A silent host reports nothing. Once it is back, TCP's next probe ends the wait.
       const lost = (): void => {
-        if (!network.isSilent)
-          proc.after(UNREACHABLE_AFTER_MS, () => reject(new Error('no response')));
+        if (network.isSilent && !isReachable(url)) retransmit(lost);
+        else proc.after(UNREACHABLE_AFTER_MS, () => reject(new Error('no response')));
       };
       const cross = (link: Link, send: (travelMs: number) => void): void => {
         if (!link.stops()) return send(network.travelMs(link));
         if (!waits || network.isSilent) return lost();
-        network.timeline.after(RETRANSMIT_MS, () => {
-          if (!signal.aborted && !proc.hasExited) cross(link, send);
-        });
+        retransmit(() => cross(link, send));
       };
       const abort = (): void => reject(signal.reason);
       signal.addEventListener('abort', abort);
