@@ -62,8 +62,9 @@ async function sharesFileSystem(file: FileHandle, dirs: readonly string[]): Prom
 }
 
 async function checkSpace(path: string, neededBytes: number): Promise<void> {
-  const { bavail, bsize } = await statfs(path);
-  if (bavail * bsize >= neededBytes + RESERVED_BYTES) return;
+  const { blocks, bavail, bsize } = await statfs(path);
+  // Some file systems do not report their size.
+  if (blocks === 0 || bavail * bsize >= neededBytes + RESERVED_BYTES) return;
   throw new Error(
     `not enough space: ${humanBytes(bavail * bsize)} are free, the backup needs ` +
       `${humanBytes(neededBytes)}, and ${humanBytes(RESERVED_BYTES)} are reserved for the member`,

@@ -1,7 +1,8 @@
 import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { Gate } from '../../test/support/gate.ts';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
 import { IS_POSIX } from '../../test/support/posix.ts';
@@ -240,6 +241,22 @@ it('a backup file with a correct hash but a corrupt bbolt page fails verificatio
   }
   const digest = await writeBackup(path, { ...image, read }, []);
   await expect(verifyBackup(path, { bytes: image.bytes, digest }, pace)).rejects.toThrow('page ID');
+});
+
+it("a backup fails if the member's disk is full, but not if its size is unknown", async () => {
+  await member.whileRunning(member.replica.flush());
+  const image = await openImage(member.engine, async () => {});
+  const statfs = vi.spyOn(fs.promises, 'statfs');
+  syncBuiltinESMExports();
+  onTestFinished(syncBuiltinESMExports);
+  const backUp = (name: string, blocks: number) => {
+    statfs.mockResolvedValue({ blocks, bavail: 0, bsize: 4096 } as never);
+    return writeBackup(join(dir, name), image, [dir]);
+  };
+  await expect(backUp('full', 100)).rejects.toThrow('not enough space');
+  const digest = await backUp('unknown', 0);
+  await verifyBackup(join(dir, 'unknown'), { bytes: image.bytes, digest }, async () => {});
+  await image.close();
 });
 
 it('a backup into a missing directory fails, and is retried after a minute', async () => {
