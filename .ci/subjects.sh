@@ -32,12 +32,23 @@ affects() {
   case $2 in
     # Only the tests of .ci/run judge these.
     README.md | CHANGELOG.md | CONTRIBUTING.md | ARCHITECTURE.md | *.medium.test.ts) false ;;
-    .github/* | bench/README.md | bench/results/*) [ "$1" = project ] ;;
+    # This only orders the stages.
+    .ci/long) false ;;
+    .github/* | docs/decisions/* | bench/README.md | bench/results/*) [ "$1" = project ] ;;
     test/compat/README.md) [ "$1" = etcd-e2e ] ;;
     docs/*.md) [[ $1 =~ ^(cluster|simulation|kit|lab-check|package|install|project)$ ]] ;;
     *.md) [ "$1" = project ] ;;
     bench/*) [[ $1 =~ ^(clients|speed|project)$ ]] ;;
     *.*.test.ts) subject_of "$2" && [ "$1" = "$SUBJECT" ] ;;
     *.test.ts) [ "$1" = project ] ;;
+    # The support files of these directories serve few stages. Every suite loads the table's reporter.
+    test/server/scale/table.ts) true ;;
+    test/server/scale/*) [ "$1" = scale ] ;;
+    test/server/leaks/*) [ "$1" = leaks ] ;;
+    test/storage/power-cuts/*) [ "$1" = power-cuts ] ;;
+    test/server/fuzz/* | test/server/clients/*) [[ $1 =~ ^(clients|speed|project)$ ]] ;;
+    test/package/released/*) [[ $1 =~ ^(releases|storage|project)$ ]] ;;
+    test/patroni/*) [[ $1 =~ ^(dcs|lab|lab-check|package|install|project)$ ]] ;;
+    test/compat/etcd-e2e.sh) [ "$1" = etcd-e2e ] ;;
   esac
 }
