@@ -28,12 +28,12 @@ const KIT: Row = {
   reference: 'none',
   title: () => 'CPU time',
   lines: [
-    { figure: 'example', what: "the README's example, in a new process, ms", limit: 1000 },
+    { figure: 'example', what: 'an expiry and a failover, in a new process, ms', limit: 1000 },
     { figure: 'start', what: '`startEtcd`, a put and `close`, warm, ms' },
     { figure: 'idle', what: 'a simulated minute of three idle members, warm, ms' },
     { figure: 'busy', what: 'the same with three puts a second and the default faults, ms' },
   ],
-  measure: async (site) => ({ ...(await readmeExample(site)), ...(await inProcess('kit')(site)) }),
+  measure: async (site) => ({ ...(await expiryAndFailover(site)), ...(await inProcess('kit')(site)) }),
 };
 
 const CALL_LOG: Row = {
@@ -59,10 +59,10 @@ function inProcess(row: string): Row['measure'] {
 }
 
 /**
- * Runs the steps of the README's example, and counts all threads from after the import. It uses no
- * test runner, whose time would be included, and no fixture, which earlier releases lack.
+ * Expires a lease, replaces a leader, and counts all threads from after the import. It uses
+ * no test runner, whose time would be included, and no fixture, which earlier releases lack.
  */
-async function readmeExample({ side: { build } }: Site): Promise<Figures> {
+async function expiryAndFailover({ side: { build } }: Site): Promise<Figures> {
   if (build === null) throw new Error('etcd has no test kit');
   const entry = JSON.stringify(pathToFileURL(join(build.dist, 'index.mjs')));
   const source = `import { startCluster } from ${entry};
