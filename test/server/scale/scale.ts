@@ -145,7 +145,9 @@ export function atScale(
 function oursWith(turns: string, { heapMiB }: ScaleOptions): Program {
   const [node = '', ...rest] = nodeCommand();
   const script = resolve(rest.at(-1) ?? '');
-  const heap = heapMiB === undefined ? [] : [`--max-old-space-size=${heapMiB}`];
+  // The heap limit includes the young generation, whose default size depends on the runtime.
+  const heap =
+    heapMiB === undefined ? [] : [`--max-old-space-size=${heapMiB}`, '--max-semi-space-size=16'];
   const command = [node, ...heap, ...rest.slice(0, -1), '--import', TURNS.href, script];
   return { label: 'ours', command: ['env', `TURNS=${turns}`, ...command], version: '' };
 }
