@@ -10,6 +10,7 @@ import { freePort } from '../support/ports.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
 import { Program } from '../support/program.ts';
 import type { Server } from '../support/server.ts';
+import { commandOf } from '../support/shipped.ts';
 
 const LEADS = 'the leader with the lock';
 
@@ -46,7 +47,7 @@ async function startPatroni({ endpoint }: Server): Promise<Program> {
 }
 
 it('Patroni elects a primary while one etcd member has never run, and keeps it when that member starts', async () => {
-  const cluster = ProcessCluster.of(await freeAddresses(3));
+  const cluster = ProcessCluster.of(await freeAddresses(3), { command: commandOf('etcd') });
   onTestFinished(() => cluster.close());
   const [absent, first, second] = cluster.members as [Server, Server, Server];
   await Promise.all([first, second].map((member) => cluster.restart(member)));
