@@ -33,7 +33,10 @@ const KIT: Row = {
     { figure: 'idle', what: 'a simulated minute of three idle members, warm, ms' },
     { figure: 'busy', what: 'the same with three puts a second and the default faults, ms' },
   ],
-  measure: async (site) => ({ ...(await expiryAndFailover(site)), ...(await inProcess('kit')(site)) }),
+  measure: async (site) => ({
+    ...(await expiryAndFailover(site)),
+    ...(await inProcess('kit')(site)),
+  }),
 };
 
 const CALL_LOG: Row = {
