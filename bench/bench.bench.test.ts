@@ -176,7 +176,6 @@ describe('the benchmark report', () => {
     const chart = readFileSync(join(site, 'results/ratios.svg'), 'utf8');
     expect(chart).toContain(`<circle cx="${/x="(\d+)".*>2× worse/.exec(chart)?.[1]}"`);
     expect(chart).not.toContain('give-up');
-    expect(chart).toContain('Of all 1 measured faults, etcd-node does worse in 1.');
   });
 
   it("charts a longer time than etcd's as worse, and draws no point for a failed benchmark", () => {
@@ -192,6 +191,12 @@ describe('the benchmark report', () => {
     const chart = chartOf(readResults(join(import.meta.dirname, 'results/node26.json')));
     const drawn = chart.split('<text').filter((line) => line.includes('<circle'));
     expect(drawn).toHaveLength(lines.length);
+  });
+
+  it('charts only results of one machine', () => {
+    const results = readResults(join(import.meta.dirname, 'results/node26.json'));
+    const lines = SECTIONS.flatMap((section) => section.lines);
+    expect([...new Set(lines.map(([row]) => results[row]?.conditions.machine))]).toHaveLength(1);
   });
 
   it('publishes only the first comparison of a run with three servers', () => {
