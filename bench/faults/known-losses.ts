@@ -15,7 +15,7 @@ export interface KnownLoss {
 }
 
 const COLD = 'a cold member needs more CPU time than it is given';
-const RESTART = 'a member takes 0.2 to 0.5 s longer to restart';
+const RESTART = 'a member takes longer to restart';
 const RESUME = 'a member serves again a little later, so a few more calls time out';
 
 export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
