@@ -176,6 +176,7 @@ describe('the benchmark report', () => {
     const chart = readFileSync(join(site, 'results/ratios.svg'), 'utf8');
     expect(chart).toContain(`<circle cx="${/x="(\d+)".*>2× worse/.exec(chart)?.[1]}"`);
     expect(chart).not.toContain('give-up');
+    expect(chart).toContain('Of all 1 measured faults, etcd-node does worse in 1.');
   });
 
   it("charts a longer time than etcd's as worse, and draws no point for a failed benchmark", () => {

@@ -1,6 +1,8 @@
 /** Draws an SVG chart of how many times better or worse than etcd's the main results are. */
 
+import { shortfallsOf } from './faults/verdict.ts';
 import { type Result, type Results, valuesOf } from './results.ts';
+import { ROWS } from './rows.ts';
 import { ratioOf } from './statistics.ts';
 
 interface Section {
@@ -130,6 +132,16 @@ function tickLabel(tick: number): string {
   return tick > 1 ? `${tick}× better` : `${1 / tick}× worse`;
 }
 
+/** The chart has room for only a few faults, so this counts them all. */
+function faultSummary(results: Results): string {
+  const faults = ROWS.flatMap(({ name, group }) => {
+    const result = results[name];
+    return group === 'faults' && result !== undefined ? result : [];
+  });
+  const worse = faults.filter((result) => shortfallsOf(result).length > 0).length;
+  return `Of all ${faults.length} measured faults, etcd-node does worse in ${worse}.`;
+}
+
 export function chartOf(results: Results): string {
   const rows: string[] = [];
   let y = TOP;
@@ -168,7 +180,7 @@ export function chartOf(results: Results): string {
     `<text x="10" y="42">${legend.join(' ')}</text>`,
     ...grid,
     ...rows,
-    `<text x="10" y="${y + 22}">A dot is the median, and its line the range of the rounds. The page has more faults, including more that etcd handles better.</text>`,
+    `<text x="10" y="${y + 22}">A dot is the median, and its line the range of the rounds. ${faultSummary(results)}</text>`,
     '</svg>\n',
   ].join('\n');
 }
