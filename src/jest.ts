@@ -1,7 +1,14 @@
 /** `import { test } from 'etcd-node/jest'`: Jest's `test`, with a new etcd for each test. */
 
-import type { ClusterFixture, ClusterFixtureOptions } from './kit/embed/fixture.ts';
-import { jestTest } from './kit/embed/runners/jest.ts';
+import type { WithDurations } from './config/duration-options.ts';
+import type {
+  ClusterFixture,
+  ClusterFixtureOptions,
+  Fixture,
+  FixtureOptions,
+} from './kit/embed/fixture.ts';
+import { jestHooks, jestTest } from './kit/embed/runners/jest.ts';
+import { clusterKit, memberKit } from './kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures } from './kit/embed/runners/test-run.ts';
 import type { JestTest } from './kit/embed/runners/types.ts';
 
@@ -38,3 +45,28 @@ export const test: JestTest = jestTest(memberFixtures);
  */
 export const clusterTest: JestTest<ClusterFixture, ClusterFixtureOptions> =
   jestTest(clusterFixtures);
+
+/**
+ * Gives each test of the enclosing file or suite a new member, by registering the runner's own
+ * hooks. Call it before the hooks that use etcd. A fault that was never hit fails its test, and a
+ * failed test prints etcd's logs. Concurrent tests are refused.
+ *
+ * The result's properties throw a `ValueError` outside a test and its `beforeEach` and `afterEach`
+ * hooks.
+ *
+ * @example
+ * ```ts
+ * import { useEtcd } from 'etcd-node/jest';
+ *
+ * const kit = useEtcd({ behaveAs: '3.7' });
+ * const storeKey = () => kit.client.put('a', '1'); // Call this in Jest's own `it`.
+ * ```
+ */
+export function useEtcd(options: WithDurations<FixtureOptions> = {}): Fixture {
+  return memberKit(jestHooks, options);
+}
+
+/** Like `useEtcd`, with a new cluster for each test. It has three members unless `size` is set. */
+export function useCluster(options: WithDurations<ClusterFixtureOptions> = {}): ClusterFixture {
+  return clusterKit(jestHooks, options);
+}

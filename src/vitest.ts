@@ -1,6 +1,7 @@
 /** `import { test } from 'etcd-node/vitest'`: an etcd for each test that asks for one. */
 
-import { test as base } from 'vitest';
+import { test as base, beforeEach } from 'vitest';
+import type { WithDurations } from './config/duration-options.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -8,9 +9,12 @@ import type {
   FixtureOptions,
 } from './kit/embed/fixture.ts';
 import {
+  clusterKit,
+  memberKit,
   provide,
   startLogged,
   startLoggedCluster,
+  vitestHooks,
   vitestTest,
 } from './kit/embed/runners/vitest.ts';
 
@@ -51,6 +55,7 @@ interface VitestClusterFixture extends ClusterFixture {
  */
 export const test = vitestTest<VitestFixture, FixtureOptions>(
   base,
+  beforeEach,
   {
     etcdOptions: {},
     etcd: ({ etcdOptions, onTestFailed, task }, use) =>
@@ -83,6 +88,7 @@ export const test = vitestTest<VitestFixture, FixtureOptions>(
  */
 export const clusterTest = vitestTest<VitestClusterFixture, ClusterFixtureOptions>(
   base,
+  beforeEach,
   {
     etcdOptions: {},
     cluster: ({ etcdOptions, onTestFailed, task }, use) =>
@@ -93,3 +99,31 @@ export const clusterTest = vitestTest<VitestClusterFixture, ClusterFixtureOption
     (row, { cluster, client }) =>
       body(row, { cluster, client }),
 );
+
+/**
+ * Gives each test of the enclosing file or suite a new member, by registering the runner's own
+ * hooks. Call it before the hooks that use etcd. A fault that was never hit fails its test, and a
+ * failed test prints etcd's logs. Concurrent tests are refused.
+ *
+ * The result's properties throw a `ValueError` outside a test and its `beforeEach` and `afterEach`
+ * hooks.
+ *
+ * @example
+ * ```ts
+ * import { it } from 'vitest';
+ * import { useEtcd } from 'etcd-node/vitest';
+ *
+ * const kit = useEtcd({ behaveAs: '3.7' });
+ * it('stores a key', async () => {
+ *   await kit.client.put('a', '1');
+ * });
+ * ```
+ */
+export function useEtcd(options: WithDurations<FixtureOptions> = {}): Fixture {
+  return memberKit(vitestHooks(beforeEach), options);
+}
+
+/** Like `useEtcd`, with a new cluster for each test. It has three members unless `size` is set. */
+export function useCluster(options: WithDurations<ClusterFixtureOptions> = {}): ClusterFixture {
+  return clusterKit(vitestHooks(beforeEach), options);
+}

@@ -28,3 +28,8 @@ vitest.test.beforeEach(({ etcd }) => etcd.dump());
 vitest.test.extend({ own: 1 }) satisfies typeof vitest.test;
 // @ts-expect-error The option is misspelt.
 vitest.test('a', { behavesAs: '3.7' }, () => undefined);
+
+for (const { useEtcd, useCluster } of [jest, node, vitest]) {
+  useEtcd({ behaveAs: '3.7' }).etcd.heal();
+  useCluster({ size: 5, unhitFaults: 'warn' }).cluster.heal();
+}

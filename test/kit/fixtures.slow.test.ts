@@ -117,6 +117,25 @@ describe('defaults', () => {
   extended.runIf(true).for([2])('ok: adds to them', { ...manual, orderSeed: 2 }, async (n, { etcd, own }) => {
     assert.deepEqual([await etcd.dump(), etcd.orderSeed, own], [{ a: '1' }, n, 1]);
   });
+});
+test.describe('suite options', { ...manual, orderSeed: 1 }, () => {
+  test('ok: has those of its suite', ({ etcd }) => assert.equal(etcd.orderSeed, 1));
+  test.describe.each([2])('nested', { orderSeed: 2 }, (n) => {
+    test('ok: merges all', { seed: { a: '1' } }, async ({ etcd }) => {
+      assert.deepEqual([await etcd.dump(), etcd.orderSeed], [{ a: '1' }, n]);
+    });
+  });
+});
+test.describe('misspelt', { behavesAs: '3.7' }, () => test('bad: its suite', ({ etcd }) => {}));
+describe('overrides', () => {
+  test.override({ etcdOptions: manual });
+  test('ok: keeps behaveAs', ({ etcd }) => assert.notEqual(etcd.orderSeed, null));
+  describe('nested', () => {
+    test.override({ etcdOptions: { seed: { a: '1' } } });
+    test('ok: drops behaveAs', ({ etcd }) => assert.equal(etcd.orderSeed, null));
+    test('ok: repeats behaveAs', manual, ({ etcd }) => {});
+  });
+  test.extend({ etcdOptions: manual }).extend({ own: 1 }).extend({ etcdOptions: {} });
 });`;
 
 const TIMEOUT_MS = 400_000;
@@ -153,6 +172,12 @@ for (const { runner, own, tags } of CASES) {
         expect(result.output).not.toContain('test at node_modules');
       },
     );
+
+    it('the fixtures warn only where Vitest drops an outer behaveAs', () => {
+      expect(result.output.match(/(?<=behaveAs has no effect in )[^,]+/g)).toEqual(
+        own === FOR_VITEST ? ['extend()', 'the test "ok: drops behaveAs"'] : null,
+      );
+    });
 
     it('the etcd fixture logs no slow-disk warning when time advances', () => {
       expect(result.output).not.toContain('slow disk');

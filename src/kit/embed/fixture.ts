@@ -28,7 +28,8 @@ export interface FixtureOptions extends EtcdOptions {
   /**
    * What happens if a test passes although one of its faults or holds affected nothing. `warn`
    * emits a process warning with the code `ETCD_NODE_UNHIT_FAULT`, and `fail` fails the test. Both
-   * name the calls that came close. Default: `warn`.
+   * name the calls that came close. Default: `fail` with `useEtcd` and `useCluster`, and otherwise
+   * `warn`.
    */
   readonly unhitFaults?: 'warn' | 'fail' | 'ignore';
 }

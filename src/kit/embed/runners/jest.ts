@@ -1,10 +1,11 @@
 /**
- * Adds fixtures to Jest's `test`. Jest has no hook that follows all `afterEach` hooks, so a test's
- * etcd is closed before the next test, or at the end of its suite.
+ * Adds fixtures to Jest's `test`, or to a suite. Jest has no hook that follows all `afterEach`
+ * hooks, so a test's etcd is closed before the next test, or at the end of its suite.
  */
 
 import { ValueError } from '../../../config/go-text.ts';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
+import type { Suite } from './suite.ts';
 import { keepOpen, type Start, TestRun } from './test-run.ts';
 import type { JestTest } from './types.ts';
 
@@ -26,6 +27,16 @@ interface Globals extends Partial<Record<'beforeEach' | 'afterEach' | 'afterAll'
   readonly test: NativeTest;
 }
 
+/** The part of jest-circus's state that describes the running test. */
+interface CircusState {
+  readonly currentlyRunningTest?: {
+    readonly name: string;
+    readonly concurrent?: boolean;
+    /** An entry is an error, or the pair of an error and the place of its hook or test. */
+    readonly errors: readonly unknown[];
+  } | null;
+}
+
 /** The latest non-concurrent test, or undefined once its etcd is closed. */
 let current: TestRun | undefined;
 /** The `beforeEach` hooks to run once the next test's etcd has started. */
@@ -37,6 +48,33 @@ export function jestTest<Fixtures, Settings>(start: Start<Fixtures>): JestTest<F
     Fixtures,
     Settings
   >;
+}
+
+export function jestHooks(suite: Suite): void {
+  globals().beforeEach?.(() => {
+    const test = runningTest();
+    if (!test) throw new ValueError("useEtcd() and useCluster() need Jest's default testRunner");
+    if (test.concurrent) suite.refuseConcurrency();
+    return suite.begin({
+      name: test.name,
+      isRunning: () => runningTest() === test,
+      failure: () => test.errors.flat().find(Boolean),
+    });
+  });
+  globals().afterEach?.(() => suite.check());
+  globals().afterAll?.(() => suite.close());
+}
+
+/**
+ * Jest tells a hook neither its test nor that test's outcome. It passes this state only to custom
+ * environments, but also keeps it in a global property. Without that, `jestHooks` fails each test.
+ */
+function runningTest(): CircusState['currentlyRunningTest'] {
+  const key = Object.getOwnPropertySymbols(globalThis).find(
+    ({ description }) => description === 'JEST_STATE_SYMBOL',
+  );
+  const state: CircusState | undefined = key && Reflect.get(globalThis, key);
+  return state?.currentlyRunningTest;
 }
 
 function globals(): Globals {

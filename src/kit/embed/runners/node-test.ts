@@ -1,8 +1,9 @@
-/** Adds fixtures to the `test` of `node:test`. */
+/** Adds fixtures to the `test` of `node:test`, or to a suite. */
 
 import * as native from 'node:test';
 import { compileFunction } from 'node:vm';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
+import type { Suite } from './suite.ts';
 import { keepOpen, type Start, TestRun } from './test-run.ts';
 import type { NodeTest } from './types.ts';
 
@@ -39,6 +40,35 @@ export function nodeTest<Fixtures, Settings>(start: Start<Fixtures>): NodeTest<F
     beforeEach,
     afterEach,
   }) as NodeTest<Fixtures, Settings>;
+}
+
+export function nodeHooks(suite: Suite): void {
+  let owner: native.TestContext | undefined;
+  native.beforeEach(async (given) => {
+    const context = given as native.TestContext;
+    // Node aborts a test's signal when the test has ended or timed out.
+    if (owner?.signal.aborted === false) {
+      const isSubtest = context.fullName.startsWith(`${owner.fullName} > `);
+      return isSubtest ? undefined : suite.refuseConcurrency();
+    }
+    owner = context;
+    await suite.begin({
+      name: context.name,
+      isRunning: () => owner === context,
+      failure: () => {
+        const error: Error | null = Reflect.get(context, 'error');
+        return error?.cause ?? error ?? undefined;
+      },
+    });
+  });
+  native.afterEach((context) => {
+    if (context !== owner) return;
+    // Node skips the hooks that follow a failed one, so the test's last hook reports the verdict.
+    const verdict = suite.check();
+    verdict.catch(() => undefined);
+    owner.after(() => suite.close().then(() => verdict));
+  });
+  native.after(() => suite.close());
 }
 
 async function execute(

@@ -3,16 +3,19 @@
  * `each`.
  */
 
-import type { TestAPI, TestContext, TestFunction, TestOptions } from 'vitest';
+import type { beforeEach, TestAPI, TestContext, TestFunction, TestOptions } from 'vitest';
 import type { WithDurations } from '../../../config/duration-options.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import type { EtcdCluster } from '../cluster.ts';
 import { printFailure, type Started } from '../fixture.ts';
 import type { Etcd } from '../member.ts';
+import { warn } from '../warnings.ts';
 import { attributedTo, type Callback, type Declaration, splitOptions } from './declaration.ts';
+import type { Suite } from './suite.ts';
 
 // The entry point for Vitest is built separately, and imports only this module.
 export { startLogged, startLoggedCluster } from '../fixture.ts';
+export { clusterKit, memberKit } from './suite.ts';
 
 const OPTIONS = [
   'concurrent',
@@ -28,16 +31,30 @@ const OPTIONS = [
   'timeout',
   'todo',
 ];
-/** These properties of a `test` function are `test` functions too. */
-const MODIFIERS = ['concurrent', 'fails', 'only', 'sequential', 'skip', 'todo'];
+/** These properties of a `test` function declare tests or suites too. */
+const MODIFIERS = [
+  'concurrent',
+  'describe',
+  'fails',
+  'only',
+  'sequential',
+  'shuffle',
+  'skip',
+  'suite',
+  'todo',
+];
 /** These methods return a function that declares tests. */
 const FACTORIES = ['each', 'extend', 'for', 'override', 'runIf', 'scoped', 'skipIf'];
 
 /**
- * The etcd options and source location of each test that has such options. Vitest's test metadata
- * must be serializable, so it holds only an index into this list.
+ * The etcd options and source location of each test or suite that has such options. Vitest's
+ * metadata must be serializable, so it holds only an index into this list, under a key that begins
+ * with `META_KEY`. A test inherits the keys of its suites.
  */
 const declared: Pick<Declaration, 'etcdOptions' | 'origin'>[] = [];
+const META_KEY = 'etcdOptions';
+/** The tests of the suites in which an `override` has set `behaveAs`. */
+const behaveAsTests = new WeakSet<object>();
 
 /**
  * Wraps `body` in a function that destructures the fixtures. Vitest parses a test's parameters to
@@ -53,6 +70,7 @@ type Definitions<Context> = {
 
 export function vitestTest<Context, Settings>(
   base: TestAPI,
+  onEachTest: typeof beforeEach,
   definitions: Definitions<Context>,
   nameFixtures: NameFixtures<Context>,
 ): VitestTest<Context, Settings> {
@@ -71,17 +89,60 @@ export function vitestTest<Context, Settings>(
         if (MODIFIERS.includes(key)) return wrap(value, fixtures);
         if (!FACTORIES.includes(key)) return value;
         return (...args: unknown[]) => {
-          if (key === 'each') return wrap(each(target as Tables, args, nameFixtures), fixtures);
-          const added = key === 'extend' && !hasMeta ? Object(args[0]) : {};
+          // A suite's function, which has no `extend`, gets no fixtures.
+          if (key === 'each' && Reflect.has(target, 'extend'))
+            return wrap(each(target as Tables, args, nameFixtures), fixtures);
+          const given = typeof args[0] === 'string' ? { [args[0]]: args.at(-1) } : Object(args[0]);
+          if (key === 'override' || key === 'scoped') {
+            if (namesBehaveAs(given)) onEachTest(({ task }) => void behaveAsTests.add(task));
+          }
+          if (namesBehaveAs(fixtures) && namesBehaveAs(given) === false) warnOfDrop(`${key}()`);
+          const added = key === 'extend' ? given : {};
           const all = { ...fixtures, ...added };
           // Vitest 3 binds fixtures to their original dependencies, and so would ignore new options
           // unless all fixtures are defined again.
-          const result = 'etcdOptions' in added ? base.extend(all) : value.apply(target, args);
+          const result =
+            !hasMeta && 'etcdOptions' in added ? base.extend(all) : value.apply(target, args);
           return result && wrap(result, all);
         };
       },
     });
   return wrap(base.extend(definitions as object), definitions) as VitestTest<Context, Settings>;
+}
+
+/** Whether the fixture `etcdOptions` names `behaveAs`. It is null unless that is a plain value. */
+function namesBehaveAs(fixtures: object): boolean | null {
+  const [options]: unknown[] = [Reflect.get(fixtures, 'etcdOptions')].flat();
+  return typeof options === 'object' && options !== null ? 'behaveAs' in options : null;
+}
+
+function warnOfDrop(where: string): void {
+  warn(
+    'ETCD_NODE_IGNORED_OPTION',
+    `the outer behaveAs has no effect in ${where}, because Vitest replaces all of etcdOptions, and ` +
+      "separately for test and clusterTest. Repeat the option, or pass behaveAs: 'etcd-node'",
+  );
+}
+
+/** Returns the function that registers the hooks of `useEtcd`, given Vitest's `beforeEach`. */
+export function vitestHooks(onEachTest: typeof beforeEach): (suite: Suite) => void {
+  return (suite) =>
+    onEachTest(async ({ task, onTestFinished }) => {
+      if (task.concurrent) suite.refuseConcurrency();
+      onTestFinished(async () => {
+        try {
+          if (task.result?.state === 'pass') await suite.check();
+        } finally {
+          await suite.close();
+        }
+      });
+      await suite.begin({
+        name: task.name,
+        isRunning: () => true,
+        // The errors of a retried test include those of its earlier attempts.
+        failure: () => (task.result?.state === 'fail' ? task.result.errors?.at(-1) : undefined),
+      });
+    });
 }
 
 /**
@@ -98,7 +159,10 @@ function moveToMeta(argument: unknown, timeout: unknown, hasMeta: boolean): unkn
   }
   if (timeout !== undefined) runnerOptions['timeout'] ??= timeout;
   const index = declared.push({ etcdOptions, origin: new Error() }) - 1;
-  return { ...runnerOptions, meta: { ...Object(runnerOptions['meta']), etcdOptions: index } };
+  return {
+    ...runnerOptions,
+    meta: { ...Object(runnerOptions['meta']), [META_KEY + index]: index },
+  };
 }
 
 type Tables = Record<'each' | 'for', (...table: unknown[]) => Callback>;
@@ -135,14 +199,22 @@ export async function provide<Server extends Etcd | EtcdCluster>(
   { onTestFailed, task }: Pick<TestContext, 'onTestFailed' | 'task'>,
   use: (server: Server) => Promise<void>,
 ): Promise<void> {
-  const own = declared[Reflect.get(task.meta, 'etcdOptions')];
-  const options = { ...defaults, ...own?.etcdOptions };
+  const declarations = Object.entries(task.meta)
+    .filter(([key]) => key.startsWith(META_KEY))
+    .flatMap(([, index]) => declared[Number(index)] ?? []);
+  const own = declarations.at(-1);
+  const options = Object.assign(
+    {},
+    defaults,
+    ...declarations.map(({ etcdOptions }) => etcdOptions),
+  );
   const { etcd, logs, checkFaults } = await attributedTo(own?.origin, () => start(options));
   // Vitest calls `onTestFailed` after the teardown, so save the logs before shutdown adds to them.
   let atEnd: string | undefined;
   onTestFailed(() => printFailure(atEnd ?? logs(), task.name, task.result?.errors?.[0]));
   await use(etcd);
   atEnd = logs();
+  if (behaveAsTests.has(task) && !('behaveAs' in options)) warnOfDrop(`the test "${task.name}"`);
   try {
     if (task.result?.state === 'pass')
       await attributedTo(own?.origin, () => checkFaults(task.name));

@@ -1,0 +1,141 @@
+/**
+ * The part of `useEtcd` and `useCluster` that all runners share. Each runner's own hooks drive a
+ * `Suite`, which holds the etcd of the one test that is running.
+ */
+
+import type { WithDurations } from '../../../config/duration-options.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import type { EtcdCluster } from '../cluster.ts';
+import {
+  type ClusterFixture,
+  type ClusterFixtureOptions,
+  type Fixture,
+  type FixtureOptions,
+  printFailure,
+  type Started,
+  startLogged,
+  startLoggedCluster,
+} from '../fixture.ts';
+import type { Etcd } from '../member.ts';
+import { attributedTo } from './declaration.ts';
+
+/** One attempt of a test, as its runner describes it. */
+export interface RunnerTest {
+  readonly name: string;
+  /** Whether the test or one of its hooks is running. */
+  isRunning(): boolean;
+  /** The first error of the test or its hooks, or undefined. */
+  failure(): unknown;
+}
+
+/** Registers the runner's hooks, which call the methods of `suite`. */
+type RegisterHooks = (suite: Suite) => void;
+
+interface Attempt<Server extends Etcd | EtcdCluster> {
+  readonly test: RunnerTest;
+  readonly starting: Promise<Started<Server>>;
+  started?: Started<Server>;
+  isReported?: boolean;
+}
+
+export function memberKit(
+  register: RegisterHooks,
+  options: WithDurations<FixtureOptions>,
+): Fixture {
+  const suite = new Suite('useEtcd()', () => startLogged({ unhitFaults: 'fail', ...options }));
+  register(suite);
+  return {
+    get etcd() {
+      return suite.server;
+    },
+    get client() {
+      return suite.server.client;
+    },
+  };
+}
+
+export function clusterKit(
+  register: RegisterHooks,
+  options: WithDurations<ClusterFixtureOptions>,
+): ClusterFixture {
+  const suite = new Suite('useCluster()', () =>
+    startLoggedCluster({ unhitFaults: 'fail', ...options }),
+  );
+  register(suite);
+  return {
+    get cluster() {
+      return suite.server;
+    },
+    get client() {
+      return suite.server.client;
+    },
+  };
+}
+
+export class Suite<Server extends Etcd | EtcdCluster = Etcd | EtcdCluster> {
+  readonly #what: string;
+  readonly #start: () => Promise<Started<Server>>;
+  /** The stack of this error leads to the line that calls `useEtcd` or `useCluster`. */
+  readonly #origin = new Error();
+  #attempt: Attempt<Server> | undefined;
+
+  constructor(what: string, start: () => Promise<Started<Server>>) {
+    this.#what = what;
+    this.#start = start;
+  }
+
+  /** The etcd of the running test. It is never that of a test that has ended. */
+  get server(): Server {
+    const attempt = this.#attempt;
+    if (attempt?.started && attempt.test.isRunning()) return attempt.started.etcd;
+    throw new ValueError(
+      `${this.#what} has no etcd now. There is one in each test of its suite that is not ` +
+        'concurrent, in the beforeEach hooks that follow the call, and in afterEach hooks',
+    );
+  }
+
+  refuseConcurrency(): never {
+    throw new ValueError(
+      `${this.#what} cannot serve concurrent tests: use test or clusterTest from the same module`,
+    );
+  }
+
+  /** Closes the previous test's etcd if that is still open, and starts a new one. */
+  async begin(test: RunnerTest): Promise<void> {
+    const starting = this.close().then(() => attributedTo(this.#origin, this.#start));
+    const attempt: Attempt<Server> = { test, starting };
+    this.#attempt = attempt;
+    attempt.started = await starting;
+  }
+
+  /** Prints the logs if the test has failed. Otherwise it rejects if a fault was never hit. */
+  async check(): Promise<void> {
+    const attempt = this.#attempt;
+    if (attempt === undefined) return;
+    const { test, started } = attempt;
+    if (test.failure() !== undefined) return report(attempt, test.failure());
+    try {
+      await attributedTo(this.#origin, () => started?.checkFaults(test.name));
+    } catch (error) {
+      report(attempt, error);
+      throw error;
+    }
+  }
+
+  /** Closes etcd, and prints the logs if a hook has failed the test since `check`. */
+  async close(): Promise<void> {
+    const attempt = this.#attempt;
+    if (attempt === undefined) return;
+    this.#attempt = undefined;
+    report(attempt, attempt.test.failure());
+    // A failed start has already failed its test.
+    const started = await attempt.starting.catch(() => undefined);
+    await started?.etcd.close();
+  }
+}
+
+function report(attempt: Attempt<Etcd | EtcdCluster>, failure: unknown): void {
+  if (failure === undefined || attempt.started === undefined || attempt.isReported) return;
+  attempt.isReported = true;
+  printFailure(attempt.started.logs(), attempt.test.name, failure);
+}
