@@ -56,7 +56,7 @@ export {
 } from './kit/embed/cluster.ts';
 export type { DiskFault } from './kit/embed/faults/disk.ts';
 export type { ServerLog } from './kit/embed/group/server-logs.ts';
-export type { ExpiredLease } from './kit/embed/leases.ts';
+export type { ExpiredLease, ExpireOptions } from './kit/embed/leases/expiry.ts';
 export type { ClientLink, LinkOptions } from './kit/embed/link.ts';
 export { type Etcd, type MembershipStep, startEtcd } from './kit/embed/member.ts';
 export type { EtcdOptions } from './kit/embed/options.ts';

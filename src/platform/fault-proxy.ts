@@ -116,6 +116,10 @@ export class FaultProxy {
     return false;
   }
 
+  get hasFault(): boolean {
+    return this.#faults.active.length > 0;
+  }
+
   heal(): void {
     this.#faults.clear();
   }

@@ -32,6 +32,7 @@ export type Resource = keyof typeof RESOURCES;
  */
 const CLUSTER_WIDE = [
   'advance',
+  'expireLeases',
   'heal',
   'reset',
   'checkpoint',

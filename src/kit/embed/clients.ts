@@ -158,7 +158,7 @@ function reporting(inner: Channel, url: string, activity: Activity): Channel {
     },
     connect: () => inner.connect().finally(activity.expect(`${url} connect`)),
     unary(path, request, metadata, resolve, reject) {
-      const done = activity.expect(`${url} ${path}`);
+      const done = activity.expect(url, `/${path}`);
       const cancel = inner.unary(path, request, metadata, both(done, resolve), both(done, reject));
       return both(done, cancel);
     },
@@ -174,7 +174,7 @@ function reporting(inner: Channel, url: string, activity: Activity): Channel {
       });
       return {
         send(request, onSent) {
-          if (awaited.length === 0) awaited.push(activity.expect(`${url} ${path}`));
+          if (awaited.length === 0) awaited.push(activity.expect(url, `/${path}`));
           stream.send(request, onSent);
         },
         halfClose: () => stream.halfClose(),

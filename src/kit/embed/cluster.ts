@@ -22,6 +22,7 @@ import type { Host } from './group/host.ts';
 import { membersToStart, type StoredMembers, writeMembersFile } from './group/members-file.ts';
 import { hasQuorum, isRejoining, leaderOf } from './group/quorum.ts';
 import type { ServerLog } from './group/server-logs.ts';
+import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { EmbeddedEtcd, type Etcd } from './member.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
@@ -79,6 +80,12 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * @throws `ValueError` unless the cluster was started with `time: 'manual'`.
    */
   advance(duration: string | number): Promise<void>;
+  /**
+   * Expires the leases that `key` or `prefix` selects, as `Etcd.expireLeases` describes.
+   *
+   * @throws `ValueError` if no lease has such a key, or without a quorum.
+   */
+  expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]>;
   /**
    * Waits for a leader that a majority follows, and returns it. By then, members that were cut off
    * by a fault that is now cleared have caught up. `client` and the clients of links have failed
@@ -294,6 +301,10 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   advance(duration: string | number): Promise<void> {
     return this.#group.advance(duration);
+  }
+
+  expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]> {
+    return this.#group.expireLeases(options);
   }
 
   async leader(): Promise<Etcd> {

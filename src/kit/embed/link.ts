@@ -11,7 +11,7 @@ import type { Interceptor } from './calls/interceptor.ts';
 import type { CallControls } from './calls/types.ts';
 import type { Detour } from './clients.ts';
 import { Pause } from './faults/pause.ts';
-import type { ExpiredLease } from './leases.ts';
+import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
 
 /** Options of a link. Its client options default to those of the member or cluster. */
 export interface LinkOptions extends ConnectOptions {
@@ -68,8 +68,11 @@ export interface ClientLink extends AsyncDisposable, CallControls {
    * that a client that is not cut off has renewed within their TTL. All other leases stay. It works
    * in real time too, and each expired lease is a hit of the link's fault.
    *
-   * @throws `ValueError` unless `cut`, `blackHole` or `pause` is active, if no lease would expire,
-   * or without a quorum.
+   * The link must be cut off by `cut`, `blackHole` or `pause`, unless an option is set. A holder's
+   * notification waits for the end of a `blackHole`, and `cut` closes the stream that it needs.
+   *
+   * @throws `ValueError` if the link must be cut off and is not, if no lease would expire, or
+   * without a quorum.
    * @example
    * ```ts
    * await using link = await etcd.link();
@@ -79,7 +82,7 @@ export interface ClientLink extends AsyncDisposable, CallControls {
    * console.log(await etcd.client.get('service/a')); // null
    * ```
    */
-  expireLeases(): Promise<readonly ExpiredLease[]>;
+  expireLeases(options?: ExpireOptions): Promise<readonly ExpiredLease[]>;
   /** Clears the faults of this link. */
   heal(): void;
   /** Closes the link's ports, its connections and `client`. */
@@ -94,7 +97,7 @@ interface LinkParts {
   /** Opens a proxy port that forwards to the member URL `target`, and returns that port's URL. */
   forward(target: string): Promise<string>;
   connect(urls: readonly string[], detour: Detour): EtcdClient;
-  expireLeases(): Promise<readonly ExpiredLease[]>;
+  expireLeases(options?: ExpireOptions): Promise<readonly ExpiredLease[]>;
   /** Called when a fault is cleared, after which clients may find their connections closed. */
   onFaultEnd(): void;
   onClose(): void;
@@ -197,11 +200,10 @@ export class Link extends ScopedCalls implements ClientLink {
     };
   }
 
-  async expireLeases(): Promise<readonly ExpiredLease[]> {
+  async expireLeases(options?: ExpireOptions): Promise<readonly ExpiredLease[]> {
     this.checkCan('inject');
-    this.checkCutOff();
     const outages = [...this.#outages];
-    const expired = await this.#parts.expireLeases();
+    const expired = await this.#parts.expireLeases(options);
     for (const fault of outages) fault.hits += expired.length;
     return expired;
   }
@@ -210,12 +212,8 @@ export class Link extends ScopedCalls implements ClientLink {
     return this.#isClosed || this.#outages.size > 0;
   }
 
-  checkCutOff(): void {
-    if (this.isCutOff) return;
-    throw new ValueError(
-      `expireLeases(): ${this.name} is not cut off, so its clients can renew their leases: ` +
-        'call cut() or blackHole() first',
-    );
+  get hasFault(): boolean {
+    return this.#isClosed || this.#proxy.hasFault;
   }
 
   #outage(given: Fault): Fault {

@@ -18,6 +18,7 @@ import type { DiskFault } from './faults/disk.ts';
 import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
 import type { ServerLog } from './group/server-logs.ts';
+import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
 import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
@@ -64,7 +65,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
    * Clients that run in real time renew nothing meanwhile, so healthy ones lose their leases too.
-   * To expire only those of a client that is cut off, use `ClientLink.expireLeases`.
+   * To expire only those of one client, use `expireLeases`.
    *
    * @throws `ValueError` unless the member was started with `time: 'manual'`.
    * @example
@@ -78,6 +79,20 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * ```
    */
   advance(duration: string | number): Promise<void>;
+  /**
+   * Expires the leases that `key` or `prefix` selects, and returns them. All other leases stay. It
+   * works in real time too. The kit's own clients learn of the loss at once, and others at their
+   * next renewal, unless `notifyHolder` is set.
+   *
+   * @throws `ValueError` if no lease has such a key, or without a quorum.
+   * @example
+   * ```ts
+   * await etcd.client.put('leader', 'a', { lease: await etcd.client.lease(60) });
+   * await etcd.expireLeases({ key: 'leader', notifyHolder: true });
+   * console.log(await etcd.client.get('leader')); // null
+   * ```
+   */
+  expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]>;
   /** Makes the disk slow, full or broken. Replaces the previous fault; no argument clears it. */
   disturbDisk(fault?: DiskFault): Fault;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
@@ -277,6 +292,10 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   advance(duration: string | number): Promise<void> {
     return this.#group.advance(duration);
+  }
+
+  expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]> {
+    return this.#group.expireLeases(options);
   }
 
   protected checkCan(use: string): void {

@@ -18,6 +18,7 @@ import type { Pair } from '../../../config/key-file.ts';
 import type { Options } from '../../../config/options.ts';
 import type { Member } from '../../../member/member.ts';
 import type { MemoryDataDir } from '../../../member/storage.ts';
+import { memberClock } from '../../../platform/clock.ts';
 import { FaultProxy } from '../../../platform/fault-proxy.ts';
 import { advertised, Ports } from '../addresses.ts';
 import { Interceptor } from '../calls/interceptor.ts';
@@ -26,7 +27,13 @@ import { operationText } from '../calls/match.ts';
 import { Clients, type Detour, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { warnOfIgnoredOptions } from '../ignored-options.ts';
-import { type ExpiredLease, LeaseHolders } from '../leases.ts';
+import {
+  type ExpiredLease,
+  type ExpireOptions,
+  revokeLeases,
+  selectLeases,
+} from '../leases/expiry.ts';
+import { LeaseHolders } from '../leases/holders.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
 import { Checkpoints } from '../state/checkpoints.ts';
@@ -37,6 +44,7 @@ import { withLocalClient } from '../state/local-client.ts';
 import { IdleLeases } from '../time/idle-leases.ts';
 import { openTime, type Time } from '../time/time.ts';
 import { warn } from '../warnings.ts';
+import { HealthyLeases } from './healthy-leases.ts';
 import { Host } from './host.ts';
 import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
 import { ServerLogs } from './server-logs.ts';
@@ -56,6 +64,7 @@ export class Group {
   readonly logs: ServerLogs;
   readonly leases: LeaseHolders;
   readonly stalls: Stalls = new Stalls(this);
+  readonly healthyLeases: HealthyLeases = new HealthyLeases(this);
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
   readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
@@ -132,15 +141,27 @@ export class Group {
       // then fail the start instead of the first call.
       if (connectOptions !== undefined) await this.connect(['localhost']).close();
       if (seed !== undefined && this.#baseline === null) this.#seed = await readSeed(seed);
-      await this.time.during(this.#boot());
-      this.#ownsData =
-        this.plan.isInMemory || this.hosts.every(({ latest }) => !latest?.replica.restarted);
-      await this.time.during(this.#provision());
+      await this.#withoutWrites(async () => {
+        await this.time.during(this.#boot());
+        this.#ownsData =
+          this.plan.isInMemory || this.hosts.every(({ latest }) => !latest?.replica.restarted);
+        await this.time.during(this.#provision());
+      });
     } catch (error) {
       await this.close();
       // Delete the data, so that the next start does not mistake a partial seed for existing data.
       if (this.#ownsData && !this.#hasOutsiders()) await this.#wipe();
       throw error;
+    }
+  }
+
+  /** Makes clients' writes wait during `work`, because only an unwritten store gets the seed. */
+  async #withoutWrites(work: () => Promise<void>): Promise<void> {
+    const reopens = this.hosts.map(({ writes }) => writes.close());
+    try {
+      await work();
+    } finally {
+      for (const reopen of reopens) reopen();
     }
   }
 
@@ -310,12 +331,16 @@ export class Group {
     return (
       look() ||
       new Promise((resolve) => {
-        const stop = this.time.clock.every(POLL_MS, () => {
+        const check = (isLast: boolean): void => {
           const found = look();
-          if (!found && --triesLeft > 0) return;
-          stop();
+          if (!found && !isLast) return;
+          for (const stop of stops) stop();
           resolve(found);
-        });
+        };
+        const stops = [this.time.clock.every(POLL_MS, () => check(--triesLeft <= 0))];
+        // Manual time stands still while the members work, and that work may meet the condition.
+        if (this.plan.kit.time === 'manual')
+          stops.push(memberClock.every(POLL_MS, () => check(false)));
       })
     );
   }
@@ -354,8 +379,7 @@ export class Group {
       this.leases.clear();
       this.calls.log.clear();
       this.calls.log.note('state', 'reset()');
-      await this.#boot();
-      await this.#provision();
+      await this.#withoutWrites(() => this.#boot().then(() => this.#provision()));
     });
   }
 
@@ -385,6 +409,7 @@ export class Group {
   async advance(duration: string | number): Promise<void> {
     this.checkOpen();
     this.calls.log.note('state', operationText({}, 'advance', String(duration)));
+    this.healthyLeases.rearm();
     await this.idleLeases.during(this.time.advance(duration));
     this.clients.expire(this.expiredLeases(this.clients.leaseIds));
   }
@@ -429,7 +454,7 @@ export class Group {
           return advertised(url, kit.advertiseHost);
         },
         connect: (urls, detour) => this.connect(urls, options, detour),
-        expireLeases: () => this.#expireLeases(link),
+        expireLeases: (selection) => this.expireLeases(selection, link),
         onFaultEnd: () => this.clients.expectDisconnects(),
         onClose: () => {
           this.#links.delete(link);
@@ -447,12 +472,20 @@ export class Group {
     });
   }
 
-  #expireLeases(link: Link): Promise<ExpiredLease[]> {
+  expireLeases(options: ExpireOptions = {}, link: Link | null = null): Promise<ExpiredLease[]> {
     return this.readCurrent('expireLeases()', async ({ replica }) => {
-      link.checkCutOff();
-      this.calls.log.note('state', operationText({ link: link.name }, 'expireLeases'));
-      const expired = await this.time.during(this.leases.expire(link, replica));
-      this.clients.expire(expired.map(({ id }) => BigInt(id)));
+      const { log } = this.calls;
+      const { name } = must(replica.view().members.get(replica.memberId), 'the member is listed');
+      const leases = await selectLeases(this.leases, replica, link, options);
+      const args = Object.keys(options).length === 0 ? [] : [options];
+      log.note('state', operationText(link ? { link: link.name } : {}, 'expireLeases', ...args));
+      const expired = await this.time.during(
+        revokeLeases(replica, leases, (lease, revoked) => log.noteExpiry(name, lease, revoked)),
+      );
+      this.clients.expire(leases.map(({ id }) => id));
+      if (options.notifyHolder === true) {
+        for (const { id } of leases) this.leases.notify(id, replica.view().store.revision);
+      }
       return expired;
     });
   }

@@ -9,6 +9,7 @@ import { must } from '../../../base/assert.ts';
 import { errors } from '../../../base/errors.ts';
 import type { MemberId } from '../../../base/types.ts';
 import { configFromOptions, type Options } from '../../../config/options.ts';
+import type { LeaseView } from '../../../lease/lessor.ts';
 import {
   type Member,
   type OpenedMember,
@@ -28,7 +29,7 @@ import { DiskFaults } from '../faults/disk.ts';
 import { lagging } from '../faults/lag.ts';
 import { Pause } from '../faults/pause.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
-import type { LeaseHolders } from '../leases.ts';
+import type { LeaseHolders } from '../leases/holders.ts';
 import type { Link } from '../link.ts';
 import type { Plan } from '../options.ts';
 import { WriteBarrier } from '../state/write-barrier.ts';
@@ -43,6 +44,7 @@ export interface Surroundings {
   readonly calls: Interceptor;
   readonly logs: ServerLogs;
   readonly leases: LeaseHolders;
+  readonly healthyLeases: { check(lease: LeaseView): void };
   /** Returns the link, if any, behind the connection from `address` to one of `listenUrls`. */
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
@@ -167,7 +169,7 @@ export class Host {
     const linksAtPause = new WeakMap<Caller, Link | null>();
     const holderOf = (caller: Caller): Link | null =>
       linksAtPause.get(caller) ?? callersLink(caller);
-    const noted = this.#around.leases.gate(gate, holderOf);
+    const noted = this.#around.leases.gate(gate, name, holderOf);
     const intercepted = this.#around.calls.gate({
       name,
       pause,
@@ -175,15 +177,20 @@ export class Host {
       gate: advertisingLinks(noted, (address) => linkOf(address)?.advertisedRoutes),
       linkOf: (caller) => holderOf(caller)?.name ?? null,
     });
-    return pause.gate(intercepted, (caller) => linksAtPause.set(caller, callersLink(caller)));
+    const onHeld = (caller: Caller): void => void linksAtPause.set(caller, callersLink(caller));
+    const paused = pause.gate(intercepted, onHeld);
+    return this.#around.time.throttle?.gate(paused, onHeld) ?? paused;
   }
 
   /** Records the start in the call log, and from then on each election won and lease expired. */
   #logStart({ replica }: Member): void {
     const { log } = this.#around.calls;
     log.note('member', `${this.name} started`);
-    replica.onLeaseExpiry = (id, revoked) =>
-      log.noteExpiry(this.name, replica.view().lessor.get(id), revoked);
+    replica.onLeaseExpiry = (id, revoked) => {
+      const lease = replica.view().lessor.get(id);
+      log.noteExpiry(this.name, lease, revoked);
+      if (lease !== null) this.#around.healthyLeases.check(lease);
+    };
     let loggedTerm = 0;
     const look = (): void => {
       if (!replica.isLeader || replica.term === loggedTerm) return;

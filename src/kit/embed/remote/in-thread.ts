@@ -16,6 +16,7 @@ import type {
 import { Clients, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ServerLog } from '../group/server-logs.ts';
+import type { ExpiredLease } from '../leases/expiry.ts';
 import type { ClientLink, LinkOptions } from '../link.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
@@ -48,6 +49,7 @@ type Shared =
   | 'caFile'
   | 'orderSeed'
   | 'advance'
+  | 'expireLeases'
   | 'stop'
   | 'crash'
   | 'restart'
@@ -196,6 +198,10 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
     opened.push(client);
     return client;
   };
+  const notifyClients = (expired: readonly ExpiredLease[]): readonly ExpiredLease[] => {
+    clients.expire(expired.map(({ id }) => BigInt(id)));
+    return expired;
+  };
   let closed: Promise<void> | null = null;
   const close = (): Promise<void> => {
     closed ??= Promise.all(opened.map((client) => client.close()))
@@ -210,6 +216,7 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
       await remote.advance(duration);
       clients.expire(await expiredLeases(clients.leaseIds));
     },
+    expireLeases: (options) => remote.expireLeases(options).then(notifyClients),
     async reset() {
       await checkResettable();
       clients.reset();
@@ -220,11 +227,8 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
       const link = stubOf(thread, 'link', await remote.link(own));
       const client = connect(link.clientUrls, options);
       const close = (): Promise<void> => client.close().then(() => thread.cleanUp(link.close()));
-      const expireLeases: ThreadLink['expireLeases'] = async () => {
-        const expired = await link.expireLeases();
-        clients.expire(expired.map(({ id }) => BigInt(id)));
-        return expired;
-      };
+      const expireLeases: ThreadLink['expireLeases'] = (selection) =>
+        link.expireLeases(selection).then(notifyClients);
       return { ...link, client, expireLeases, close, [Symbol.asyncDispose]: close };
     },
     fork: () => openMember(thread, remote.fork),

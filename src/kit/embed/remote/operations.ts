@@ -29,6 +29,7 @@ import {
   DISK_FAULT,
   DURATION,
   EVENTS,
+  EXPIRE_OPTIONS,
   EXPIRED_LEASES,
   eventsAsJson,
   fields,
@@ -78,6 +79,12 @@ export interface Operation {
 }
 
 const advance = { summary: 'Advance manual time', params: { duration: DURATION } } as const;
+const expireLeases = {
+  summary:
+    "Expire the leases of a key, a prefix or a link's clients; without fields, the link must be cut off",
+  params: { options: EXPIRE_OPTIONS },
+  returns: ['expired', EXPIRED_LEASES],
+} as const;
 const link = {
   summary: 'Open separate URLs for one client',
   params: { options: LINK_OPTIONS },
@@ -159,6 +166,7 @@ export const OPERATIONS = {
   },
   member: {
     advance,
+    expireLeases,
     ...callControls,
     disturbDisk: {
       summary: 'Make the disk slow, full or broken',
@@ -185,6 +193,7 @@ export const OPERATIONS = {
   },
   cluster: {
     advance,
+    expireLeases,
     ...callControls,
     leader: { summary: 'Wait for a leader that a majority follows', creates: 'member' },
     stop: { summary: 'Shut a member down', params },
@@ -254,10 +263,7 @@ export const OPERATIONS = {
       summary: 'Let the open connections die unnoticed, while new ones work',
       creates: 'fault',
     },
-    expireLeases: {
-      summary: "Expire the leases of this link's clients, which cut or blackHole has cut off",
-      returns: ['expired', EXPIRED_LEASES],
-    },
+    expireLeases,
     ...callControls,
     heal,
     close,

@@ -6,6 +6,7 @@ import { textOrBase64 } from '../../../config/key-file.ts';
 import { ORDER_SEED_MAX } from '../../../config/order-seed.ts';
 import type { LinkFault } from '../cluster.ts';
 import type { DiskFault } from '../faults/disk.ts';
+import type { ExpireOptions } from '../leases/expiry.ts';
 import type { EtcdOptions } from '../options.ts';
 
 export type JsonType = 'string' | 'number' | 'integer' | 'boolean' | 'object' | 'array' | 'null';
@@ -167,6 +168,14 @@ export const LINK_OPTIONS = fields({
   },
 });
 
+export const EXPIRE_OPTIONS = fields({
+  key: { ...TEXT, description: 'a key of the lease' },
+  prefix: { ...TEXT, description: 'a prefix of a key of each lease' },
+  notifyHolder: about(
+    BOOLEAN,
+    "whether to send a TTL of 0 on the holder's open stream at once, which etcd does not; default false",
+  ),
+} satisfies Record<keyof ExpireOptions, Schema>);
 export const EXPIRED_LEASES: Schema = {
   type: 'array',
   items: allOf({

@@ -1,4 +1,4 @@
-/** Makes clients' writes wait while a rewind compares the keys and applies the difference. */
+/** Makes clients' writes wait while the kit writes a seed, or rewinds the keys. */
 
 import type { Stop } from '../../../base/ports.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';

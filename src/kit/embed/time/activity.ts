@@ -16,28 +16,44 @@ const RESPONSE_MS_MAX = 500;
  */
 const TURN_MS_MAX = 5;
 /**
- * The number of busy event loop turns after which `settled` stops waiting. Otherwise a client that
- * never stops sending would keep manual time from advancing.
+ * The number of busy event loop turns after which `settled` stops waiting. Otherwise traffic that
+ * bypasses the `Throttle`, such as that of the v2 API, could keep manual time from advancing.
  */
 const BUSY_TURNS_MAX = 10_000;
+/** The limit that applies instead after such a wait, until the members have been idle again. */
+const STILL_BUSY_TURNS_MAX = 100;
+
+/** A request that awaits its response. A client's request has the gRPC path of its method. */
+interface Request {
+  readonly route: string;
+  readonly path: string;
+}
 
 export class Activity {
   #events = 0;
   #steps = 0;
-  readonly #awaited = new Set<{ readonly route: string }>();
+  #turn = 0;
+  #busyTurnsMax = BUSY_TURNS_MAX;
+  readonly #awaited = new Set<Request>();
   /** Routes whose last request got no response, presumably because of a fault. */
   readonly #stalled = new Set<string>();
+
+  /** The number of event loop turns that `settled` has waited so far. */
+  get turn(): number {
+    return this.#turn;
+  }
 
   note(): void {
     this.#events++;
   }
 
   /**
-   * Makes `settled` wait for the response to a request on `route`, unless an earlier wait on that
-   * route timed out. Call the returned function when the response arrives.
+   * Makes `settled` wait for the response to a request to `target`, unless an earlier wait for
+   * that target and `path` timed out. Call the returned function when the response arrives.
    */
-  expect(route: string): Stop {
-    const request = { route };
+  expect(target: string, path = ''): Stop {
+    const route = `${target} ${path}`;
+    const request = { route, path };
     const step = this.#steps;
     this.note();
     if (!this.#stalled.has(route)) this.#awaited.add(request);
@@ -48,23 +64,36 @@ export class Activity {
     };
   }
 
-  async settled(): Promise<void> {
+  /**
+   * Resolves when members and clients are idle, or `isNeeded` returns false. It awaits no response
+   * from a method that `isHeld`.
+   */
+  async settled(isNeeded: () => boolean, isHeld: (path: string) => boolean): Promise<void> {
+    const missing = (): Request[] => [...this.#awaited].filter(({ path }) => !isHeld(path));
     let quietTurns = 0;
     let quietMs = 0;
     let busyTurns = 0;
-    while (quietTurns < QUIET_TURNS || (this.#awaited.size > 0 && quietMs < RESPONSE_MS_MAX)) {
+    while (quietTurns < QUIET_TURNS || (quietMs < RESPONSE_MS_MAX && missing().length > 0)) {
+      if (!isNeeded()) return;
       const events = this.#events;
       const beganMs = systemClock.monotonic();
       await new Promise<void>((resolve) => systemClock.defer(resolve));
+      this.#turn++;
       quietTurns++;
       quietMs += Math.min(systemClock.monotonic() - beganMs, TURN_MS_MAX);
       if (events === this.#events) continue;
-      if (++busyTurns > BUSY_TURNS_MAX) return;
+      if (++busyTurns > this.#busyTurnsMax) {
+        this.#busyTurnsMax = STILL_BUSY_TURNS_MAX;
+        return;
+      }
       quietTurns = 0;
       quietMs = 0;
     }
-    for (const { route } of this.#awaited) this.#stalled.add(route);
-    this.#awaited.clear();
+    for (const request of missing()) {
+      this.#stalled.add(request.route);
+      this.#awaited.delete(request);
+    }
+    this.#busyTurnsMax = BUSY_TURNS_MAX;
     this.#steps++;
   }
 }

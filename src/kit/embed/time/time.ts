@@ -7,6 +7,7 @@ import { ValueError } from '../../../config/go-text.ts';
 import { after, keepingAlive, memberClock, systemClock } from '../../../platform/clock.ts';
 import { Timeline } from '../../../platform/timeline.ts';
 import { Activity } from './activity.ts';
+import { Throttle } from './throttle.ts';
 
 export interface DelayClock extends Clock {
   /** Whether the test controls this clock. */
@@ -30,6 +31,8 @@ export interface Time {
   readonly clientClock: Clock;
   /** Tracks the work of members and clients. Manual time advances only while they are idle. */
   readonly activity: Activity;
+  /** Slows busy clients down while manual time advances. It is null in real time. */
+  readonly throttle: Throttle | null;
   /** Keeps the process alive, and keeps manual time advancing, until `work` has settled. */
   during<T>(work: Promise<T>): Promise<T>;
   /** Advances manual time, and resolves once the timers that became due have run. */
@@ -46,6 +49,7 @@ const realTime: Time = {
   linkClock: memberClock,
   clientClock: systemClock,
   activity: new Activity(),
+  throttle: null,
   during: keepingAlive,
   async advance() {
     throw new ValueError("advance() requires manual time: start with { time: 'manual' }");
@@ -80,7 +84,11 @@ class ManualTime implements Time {
   readonly linkClock: Clock;
   readonly clientClock: Clock;
   readonly activity = new Activity();
-  readonly #timeline = new Timeline(() => this.activity.settled());
+  readonly throttle = new Throttle(
+    () => this.#isAdvancing(),
+    () => this.activity.turn,
+  );
+  readonly #timeline = new Timeline(() => this.#settled());
   readonly #exactTimers = new Set<ExactTimer>();
   readonly #workTimers = new Set<() => void>();
   /**
@@ -156,13 +164,14 @@ class ManualTime implements Time {
       this.#isAdvancing = () => this.#idleSinceMs === null && !isDone();
       if (!isDone()) for (const fire of this.#workTimers) this.clock.defer(fire);
       try {
-        await this.activity.settled();
+        await this.#settled();
         const untilMs = this.#timeline.nowMs + ms;
         while (this.#timeline.nowMs < untilMs && !isDone()) {
           await this.#step(untilMs, leapMs, isDone);
         }
       } finally {
         this.#idleSinceMs = systemClock.monotonic();
+        this.throttle.release();
         for (const timer of [...this.#exactTimers]) timer.poll();
       }
     });
@@ -173,9 +182,15 @@ class ManualTime implements Time {
     let stepMs = Math.max(leapMs, AUTO_ADVANCE_MS);
     for (const timer of this.#exactTimers) stepMs = Math.min(stepMs, timer.remainingMs());
     await this.#timeline.run(Math.min(untilMs, this.#timeline.nowMs + stepMs), isDone, leapMs);
+    // Throttled calls are served before the clients' timers fire, so that none of them times out.
+    if (this.throttle.nextStep()) await this.#settled();
     const due = [...this.#exactTimers].filter((timer) => timer.remainingMs() === 0);
     for (const timer of due) timer.poll();
-    if (due.length > 0) await this.activity.settled();
+    if (due.length > 0) await this.#settled();
+  }
+
+  #settled(): Promise<void> {
+    return this.activity.settled(this.#isAdvancing, (path) => this.throttle.holds(path));
   }
 
   #currentIdleMs(): number {
@@ -239,6 +254,9 @@ class ManualTime implements Time {
     const periodMs = Math.max(1, ms);
     let dueMs = nowMs() + periodMs;
     let stopReal: Stop | undefined;
+    const pollIfIdle = (): void => {
+      if (this.#idleSinceMs !== null) timer.poll();
+    };
     const timer: ExactTimer = {
       remainingMs: () => Math.max(0, Math.ceil(dueMs - nowMs())),
       poll: () => {
@@ -246,12 +264,12 @@ class ManualTime implements Time {
         const isDue = timer.remainingMs() === 0;
         if (isDue) dueMs = nowMs() + periodMs;
         stopReal?.();
-        stopReal = real.every(timer.remainingMs(), timer.poll);
+        stopReal = real.every(timer.remainingMs(), pollIfIdle);
         if (isDue) fn();
       },
     };
     this.#exactTimers.add(timer);
-    stopReal = real.every(periodMs, timer.poll);
+    stopReal = real.every(periodMs, pollIfIdle);
     return () => {
       stopReal?.();
       this.#exactTimers.delete(timer);

@@ -1,0 +1,103 @@
+/**
+ * Slows down clients that call without a pause, because manual time advances only while the members
+ * are idle. The requests of a *busy* method wait for the next step of time. Its callers then make
+ * one call per step, and time never jumps while a member works on one.
+ */
+
+import type { Caller } from '../../../server/calls/access.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+import { Pause } from '../faults/pause.ts';
+
+/**
+ * Clients may send requests in this many event loop turns of one step. A burst of concurrent calls
+ * takes few turns, so it finishes before time moves on.
+ */
+const TURNS_MAX = 200;
+/** After that, a method is busy if it has had more than this many requests in the step. */
+const REQUESTS_MAX = 10;
+
+interface Traffic {
+  readonly pause: Pause;
+  requests: number;
+  isBusy: boolean;
+}
+
+export class Throttle {
+  readonly #isAdvancing: () => boolean;
+  readonly #turn: () => number;
+  readonly #byPath = new Map<string, Traffic>();
+  /** The number of turns of this step that had a request, and the last of them. */
+  #turns = 0;
+  #lastTurn = -1;
+
+  /** `turn` numbers the event loop turns of an advance. */
+  constructor(isAdvancing: () => boolean, turn: () => number) {
+    this.#isAdvancing = isAdvancing;
+    this.#turn = turn;
+  }
+
+  /** Whether requests of the method with this gRPC path wait for the next step. */
+  holds(path: string): boolean {
+    return this.#byPath.get(path)?.pause.isPaused === true;
+  }
+
+  /** Wraps `inner`. `onHeld` gets each unary call that has to wait. */
+  gate(inner: RpcGate, onHeld: (caller: Caller) => void): RpcGate {
+    return {
+      ...inner,
+      unary: (method, request, caller) => {
+        const traffic = this.#trafficOf(method.path);
+        this.#count(traffic);
+        const gate = traffic.pause.isPaused ? traffic.pause.gate(inner, onHeld) : inner;
+        return gate.unary(method, request, caller);
+      },
+      stream: (method, caller, output) => {
+        const traffic = this.#trafficOf(method.path);
+        const input = traffic.pause.gate(inner).stream(method, caller, output);
+        const message = (request: Uint8Array): void => {
+          this.#count(traffic);
+          input.message(request);
+        };
+        return { ...input, message };
+      },
+    };
+  }
+
+  /**
+   * Begins the next step, in which a method stays busy only if it has waiting requests. Returns
+   * whether any has.
+   */
+  nextStep(): boolean {
+    const all = [...this.#byPath.values()];
+    for (const traffic of all) traffic.isBusy = traffic.pause.isPaused;
+    this.release();
+    return all.some(({ isBusy }) => isBusy);
+  }
+
+  /** Executes the waiting requests. */
+  release(): void {
+    this.#turns = 0;
+    for (const traffic of this.#byPath.values()) {
+      traffic.requests = 0;
+      traffic.pause.clear();
+    }
+  }
+
+  #count(traffic: Traffic): void {
+    if (!this.#isAdvancing() || traffic.pause.isPaused) return;
+    if (this.#lastTurn !== this.#turn()) this.#turns++;
+    this.#lastTurn = this.#turn();
+    traffic.requests++;
+    traffic.isBusy ||= this.#turns > TURNS_MAX && traffic.requests > REQUESTS_MAX;
+    if (traffic.isBusy) traffic.pause.begin();
+  }
+
+  #trafficOf(path: string): Traffic {
+    let traffic = this.#byPath.get(path);
+    if (traffic === undefined) {
+      traffic = { pause: new Pause(), requests: 0, isBusy: false };
+      this.#byPath.set(path, traffic);
+    }
+    return traffic;
+  }
+}
