@@ -2,14 +2,14 @@
 import { EventEmitter, once } from 'node:events';
 import { Etcd3 } from 'etcd3';
 
-/** Registers an instance under a lease, and follows the list of all instances. */
+/** Registers an instance under a lease, follows the list of instances, and competes for a job. */
 export async function startInstance(hosts, name) {
   const client = new Etcd3({ hosts });
   const services = client.namespace('services/');
   const changes = new EventEmitter();
 
-  const lease = services.lease(60);
-  await lease.put(name).value('up');
+  const lease = client.lease(60);
+  await lease.put(`services/${name}`).value('up');
 
   const list = await services.getAll().exec();
   const names = new Set(list.kvs.map(({ key }) => String(key)));
@@ -25,14 +25,30 @@ export async function startInstance(hosts, name) {
   });
   await once(watcher, 'connected');
 
+  let role = 'standby';
+  const become = (next) => {
+    role = next;
+    changes.emit('change');
+  };
+  lease.on('lost', () => become('expired'));
+  async function work() {
+    if (role === 'active') await client.put('last-run').value(name);
+    if (role !== 'standby') return;
+    await client.if('owner', 'Create', '==', 0).then(lease.put('owner').value(name)).commit();
+    if ((await client.get('owner')) === name && role === 'standby') become('active');
+  }
+  // A failed run is ignored, because the next one follows in 50 ms.
+  const timer = setInterval(() => work().catch(() => {}), 50);
+
   return {
-    /** Resolves with the sorted names, once they meet the condition. */
+    /** Resolves with the sorted names, once they and the role meet the condition. */
     async waitFor(condition) {
       const signal = AbortSignal.timeout(4000);
-      while (!condition(names)) await once(changes, 'change', { signal });
+      while (!condition(names, role)) await once(changes, 'change', { signal });
       return [...names].sort();
     },
     async stop() {
+      clearInterval(timer);
       await watcher.cancel();
       await lease.revoke();
       client.close();

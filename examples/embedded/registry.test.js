@@ -1,9 +1,10 @@
 // registry.test.js
 import assert from 'node:assert/strict';
-import { clusterTest as test } from 'etcd-node/node-test'; // or etcd-node/jest, or etcd-node/vitest
+import { afterEach, beforeEach, test } from 'node:test';
+import { useCluster } from 'etcd-node/node-test'; // or etcd-node/jest, or etcd-node/vitest
 import { startInstance } from './registry.js';
 
-const options = { behaveAs: '3.7', time: 'manual' };
+const kit = useCluster({ behaveAs: '3.7', time: 'manual' });
 const instances = [];
 let api;
 
@@ -13,17 +14,28 @@ async function start(hosts, name) {
   return instance;
 }
 
-test.beforeEach(async ({ cluster }) => {
-  api = await start((await cluster.leader()).clientUrls, 'api');
+beforeEach(async () => {
+  api = await start((await kit.cluster.leader()).clientUrls, 'api');
+  await api.waitFor((_, role) => role === 'active');
 });
 
-test.afterEach(async ({ cluster }) => {
-  cluster.heal(); // An instance needs etcd to revoke its lease.
-  await cluster.leader();
+afterEach(async () => {
+  kit.cluster.heal(); // An instance needs etcd to revoke its lease.
+  await kit.cluster.leader();
   await Promise.all(instances.splice(0).map((instance) => instance.stop()));
 });
 
-test('drops an instance that has lost its network', options, async ({ cluster }) => {
+test('hands the job over when a lease is lost', async () => {
+  const worker = await start(kit.cluster.clientUrls, 'worker');
+
+  await kit.cluster.expireLeases({ key: 'owner', notifyHolder: true });
+  await worker.waitFor((_, role) => role === 'active');
+  await api.waitFor((_, role) => role === 'expired');
+  assert.equal(await kit.client.get('owner'), 'worker');
+});
+
+test('drops an instance that has lost its network', async () => {
+  const { cluster } = kit;
   const link = await cluster.link();
   await start(link.clientUrls, 'worker');
   await api.waitFor((names) => names.has('worker'));
@@ -33,7 +45,8 @@ test('drops an instance that has lost its network', options, async ({ cluster })
   assert.deepEqual(await api.waitFor((names) => !names.has('worker')), ['api']);
 });
 
-test('catches up after a partition', options, async ({ cluster }) => {
+test('catches up after a partition', async () => {
+  const { cluster } = kit;
   const partition = cluster.isolate((await cluster.leader()).name);
   const newLeader = await cluster.leader();
   await start(newLeader.clientUrls, 'worker');
@@ -43,9 +56,10 @@ test('catches up after a partition', options, async ({ cluster }) => {
   assert.deepEqual(await api.waitFor((names) => names.has('worker')), ['api', 'worker']);
 });
 
-test('misses no instance while it starts', options, async ({ cluster }) => {
+test('misses no instance while it starts', async () => {
+  const { cluster } = kit;
   const { client, clientUrls } = await cluster.leader();
-  const listing = cluster.hold({ method: 'range', isCarriedOut: true });
+  const listing = cluster.hold({ method: 'range', prefix: 'services/', isCarriedOut: true });
   const starting = start(clientUrls, 'worker');
   await listing.reached();
   await client.put('services/early', 'up');

@@ -16,7 +16,9 @@ const examples = pages
   .flatMap((page) =>
     blocksOf(read(page)).flatMap(({ text }, i, blocks) => {
       const printed = blocks[i + 1]?.kind === 'text' ? blocks[i + 1]?.text : '';
-      return /^import .*(startCluster|clusterTest)/m.test(text) ? [{ page, text, printed }] : [];
+      return /^import .*(startCluster|clusterTest|useCluster)/m.test(text)
+        ? [{ page, text, printed }]
+        : [];
     }),
   );
 
@@ -25,6 +27,10 @@ function ledBy(name: string, example: string): string {
   const source = example
     .replaceAll(' as const', '')
     .replace(/^import \{ (?:clusterTest as )?(clusterTest|test) .*etcd-node.*/m, `$&\n$1.${hook}`)
+    .replace(
+      /^(import \{ )(.* from 'node:test';[\s\S]*^const kit = useCluster.*)/m,
+      `$1beforeEach as setUp, $2\nsetUp(async () => void (await makeLeader(kit.cluster, '${name}')));`,
+    )
     .replace(/await startCluster\(.*\)(?=;)/, `await makeLeader($&, '${name}')`);
   expect(source).toContain('makeLeader');
   return `${source}\n${makeLeader}`;
@@ -70,6 +76,15 @@ it.each([
       'registry.js': registry,
     });
     const { passed, output } = await project.run();
-    expect(passed, output).toHaveLength(3);
+    expect(passed, output).toHaveLength(4);
   },
 );
+
+it("the example's takeover test fails for a service that ignores its lost lease", async () => {
+  await using project = await runnerProject('node-test', {
+    'a.test.js': read('examples/embedded/registry.test.js'),
+    'registry.js': registry.replace(/lease\.on\('lost'.*/, ''),
+  });
+  const { failed, output } = await project.run();
+  expect(failed, output).toEqual(['hands the job over when a lease is lost']);
+});
