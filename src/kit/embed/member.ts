@@ -64,7 +64,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /**
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
-   * Clients that run in real time renew nothing meanwhile, so healthy ones lose their leases too.
+   * The timers of clients in real time do not follow, so healthy clients lose their leases too.
    * To expire only those of one client, use `expireLeases`.
    *
    * @throws `ValueError` unless the member was started with `time: 'manual'`.
