@@ -76,6 +76,19 @@ describe('RowCache', () => {
     expect(cache.get(row('k0'))).toBeUndefined();
   });
 
+  it('keeps long rows within the same budget, and refunds those that are deleted', () => {
+    const budget = 128 * KIB * KIB;
+    const cache = new RowCache(budget);
+    const value = Buffer.alloc(5000);
+    const keys = Array.from({ length: 50_000 }, (_, i) => row(`k${i}`));
+    for (const key of keys) cache.set(key, value);
+    const keptBytes = keys.filter((key) => cache.get(key) !== undefined).length * value.length;
+    expect(keptBytes).toBeGreaterThan(0.45 * budget);
+    expect(keptBytes).toBeLessThan(budget);
+    for (const key of keys) cache.delete(key);
+    expect(cache.bytes).toBe(0);
+  });
+
   it('does not cache an oversized row', () => {
     const cache = new RowCache(1024 * KIB);
     cache.set(row('a'), Buffer.from('short'));

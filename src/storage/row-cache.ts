@@ -6,8 +6,8 @@
  * is still in use is then read from the engine and cached again.
  *
  * There may be millions of rows, and as objects they would slow down every garbage collection. So
- * they are packed into chunks outside V8's heap, indexed by hash tables of integers. A few long
- * rows are kept as buffers; the rest are left to the operating system's page cache.
+ * they are packed into chunks outside V8's heap, indexed by hash tables of integers. Long rows
+ * are kept as buffers, within the same budget.
  *
  * Most revisions are read once or never, so `offer` admits a row only on its second read.
  *
@@ -29,19 +29,13 @@ export const rowCacheBytes = Math.min(1024 * MIB, Math.max(32 * MIB, memoryBytes
 
 export class RowCache {
   readonly #generationBytesMax: number;
-  #young: Generation;
-  #old: Generation;
+  #young = new Generation();
+  #old = new Generation();
   readonly #offered: AdmissionFilter;
 
   constructor(bytesMax: number) {
     this.#offered = new AdmissionFilter(bytesMax);
     this.#generationBytesMax = bytesMax / 2;
-    this.#young = this.#newGeneration();
-    this.#old = this.#newGeneration();
-  }
-
-  #newGeneration(): Generation {
-    return new Generation(Math.min(LONG_BYTES_MAX, this.#generationBytesMax / 2));
   }
 
   get bytes(): number {
@@ -69,14 +63,10 @@ export class RowCache {
       this.delete(key);
       return;
     }
-    const hash = hashOf(key);
-    // The young generation may evict a long row at any time. Delete the row from the old
-    // generation, or a lookup would then find its outdated value there.
-    if (isLong(key, value)) this.#old.delete(key, hash);
-    this.#young.set(key, hash, value);
+    this.#young.set(key, hashOf(key), value);
     if (this.#young.bytes < this.#generationBytesMax) return;
     this.#old = this.#young;
-    this.#young = this.#newGeneration();
+    this.#young = new Generation();
   }
 
   delete(key: RowKey): void {
@@ -121,11 +111,11 @@ class AdmissionFilter {
 
 /** Rows up to this size are packed. Copying a longer one costs more than keeping its buffer. */
 const PACKED_BYTES_MAX = 4096;
-/** The maximum total size of the long (unpacked) values in a generation. */
-const LONG_BYTES_MAX = 16 * MIB;
+/** The estimated memory of a long row's objects. */
+const LONG_OVERHEAD_BYTES = 300;
 
-function isLong(key: RowKey, value: Uint8Array): boolean {
-  return key.length + value.length > PACKED_BYTES_MAX;
+function longBytes(key: RowKey, value: Uint8Array): number {
+  return key.length + value.buffer.byteLength + LONG_OVERHEAD_BYTES;
 }
 
 /** A row position holds the offset in this many low bits, and the chunk number in the rest. */
@@ -159,7 +149,7 @@ interface Table {
  * up most of their chunk, so a few frequently changing keys do not fill the cache.
  */
 class Generation {
-  /** Bytes used by packed rows and hash tables. */
+  /** Bytes used by rows and hash tables. */
   bytes = 0;
   readonly #tables: (Table | undefined)[] = [];
   readonly #chunks: Uint8Array[] = [];
@@ -170,12 +160,6 @@ class Generation {
   #end = 0;
   /** Rows too long to pack. Invariant: no key is both here and in a chunk. */
   readonly #long = new Map<RowKey, Uint8Array>();
-  readonly #longBytesMax: number;
-  #longBytes = 0;
-
-  constructor(longBytesMax: number) {
-    this.#longBytesMax = longBytesMax;
-  }
 
   get(key: RowKey, hash: number): Uint8Array | undefined {
     const position = this.#find(key, hash);
@@ -191,18 +175,14 @@ class Generation {
   }
 
   set(key: RowKey, hash: number, value: Uint8Array): void {
-    if (isLong(key, value)) {
+    if (key.length + value.length > PACKED_BYTES_MAX) {
       this.delete(key, hash);
-      this.#longBytes += value.length;
-      if (this.#longBytes > this.#longBytesMax) {
-        this.#long.clear();
-        this.#longBytes = value.length;
-      }
-      this.#long.set(key, detached(value));
+      const kept = detached(value);
+      this.#long.set(key, kept);
+      this.bytes += longBytes(key, kept);
       return;
     }
-    // Skip the deletion if the map is empty, which saves `Map.delete` from hashing the key.
-    if (this.#long.size > 0) this.#long.delete(key);
+    this.#deleteLong(key);
     const table = this.#tableOf(hash);
     const { slots } = table;
     let slot = this.#slotOf(slots, key, hash);
@@ -217,7 +197,7 @@ class Generation {
   }
 
   delete(key: RowKey, hash: number): void {
-    this.#long.delete(key);
+    this.#deleteLong(key);
     const table = this.#tables[hash >>> (32 - TABLE_BITS)];
     if (table === undefined) return;
     const slot = this.#slotOf(table.slots, key, hash);
@@ -231,6 +211,14 @@ class Generation {
     const number = position >>> OFFSET_BITS;
     this.#used[number] = (this.#used[number] as number) - HEAD_BYTES - key.length - length;
     this.#repackIfSparse(number);
+  }
+
+  #deleteLong(key: RowKey): void {
+    // Skip the lookup if the map is empty, which saves hashing the key.
+    const value = this.#long.size === 0 ? undefined : this.#long.get(key);
+    if (value === undefined) return;
+    this.#long.delete(key);
+    this.bytes -= longBytes(key, value);
   }
 
   /** The position of a packed row, or 0. */
