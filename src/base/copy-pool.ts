@@ -23,6 +23,15 @@ export function allocate(length: number): Buffer {
   return length < LONG_BYTES_MIN ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
 }
 
+/** Returns an allocator whose buffers share their memory, so each is valid until the next call. */
+export function reusing(): (length: number) => Buffer {
+  let memory = Buffer.alloc(0);
+  return (length) => {
+    if (memory.length < length) memory = Buffer.allocUnsafeSlow(length);
+    return memory.subarray(0, length);
+  };
+}
+
 /**
  * Packs short buffers into shared slabs, which is cheaper than one allocation each. A slab is freed
  * only with its last buffer, so the owner must drop the buffers oldest first, or all at once.

@@ -38,11 +38,15 @@ export class PackedRows implements Iterable<Row> {
   }
 
   /** Packs `rows`, which must all lie within `range`. */
-  static of(range: KeyBounds, rows: readonly Item[]): PackedRows {
+  static of(
+    range: KeyBounds,
+    rows: readonly Item[],
+    allocate: (length: number) => Buffer = Buffer.allocUnsafeSlow,
+  ): PackedRows {
     const prefix = commonPrefix(range);
     let length = 0;
     for (const { key, value } of rows) length += key.length - prefix.length + value.length;
-    const bytes = Buffer.allocUnsafeSlow(length);
+    const bytes = allocate(length);
     const bounds = new Uint32Array(rows.length * 2 + 1);
     let at = 0;
     let bound = 0;

@@ -89,7 +89,7 @@ export class Sweep {
    */
   async hashing(revision: Revision, kept: KeptRecords, hasher: Hasher, run: Run): Promise<boolean> {
     if (this.#isOutrun) return false;
-    const steps = this.#deps.rows.walk(upTo(revision));
+    const steps = this.#deps.rows.walk({ ...upTo(revision), isTransient: true });
     const outrun = new Promise<null>((resolve) => {
       this.#onOutrun = () => resolve(null);
     });

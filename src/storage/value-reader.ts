@@ -13,6 +13,8 @@ import type { Pointer } from './record.ts';
 
 export const VALUES_DIRECTORY = 'large';
 const READ_AHEAD_BYTES_MAX = 4 * 1024 * 1024;
+/** Access still counts as sequential across a gap of this size, such as compacted values leave. */
+const GAP_BYTES_MAX = 256 * 1024;
 const OPEN_FILES_MAX = 128;
 
 export function valueFilePath(database: string, file: number): string {
@@ -108,9 +110,18 @@ export class SequentialReader {
   #start = 0;
   #window: Buffer = Buffer.alloc(0);
   #aheadBytes = 0;
+  readonly #allocate: (length: number) => Buffer;
 
-  constructor(database: string) {
+  /** With a `reusing` allocator, a result is valid until the read of a value that it does not have. */
+  constructor(database: string, allocate: (length: number) => Buffer = Buffer.allocUnsafeSlow) {
     this.#database = database;
+    this.#allocate = allocate;
+  }
+
+  /** Whether the value has been read ahead. */
+  has({ file, offset, length }: Pointer): boolean {
+    const at = offset - this.#start;
+    return file === this.#file && at >= 0 && at + length <= this.#window.length;
   }
 
   async value(pointer: Pointer): Promise<Buffer> {
@@ -124,14 +135,14 @@ export class SequentialReader {
     const isAhead = file === this.#file && at >= 0;
     if (isAhead && at + length <= this.#window.length)
       return this.#window.subarray(at, at + length);
-    const isNext = isAhead && at <= this.#window.length + length;
+    const isNext = isAhead && at <= this.#window.length + Math.max(length, GAP_BYTES_MAX);
     this.#aheadBytes = isNext ? Math.min(2 * this.#aheadBytes + length, READ_AHEAD_BYTES_MAX) : 0;
     return this.#load(file, offset, length);
   }
 
   async #load(file: number, offset: number, length: number): Promise<Buffer> {
     const path = valueFilePath(this.#database, file);
-    const window = Buffer.allocUnsafeSlow(Math.max(length, this.#aheadBytes));
+    const window = this.#allocate(Math.max(length, this.#aheadBytes));
     try {
       const handle = await open(path);
       const filled = await readAtLeast(handle, window, offset, length).finally(() =>

@@ -6,6 +6,7 @@
  */
 
 import { crc32c, crc32cMoving } from '../base/bytes.ts';
+import { reusing } from '../base/copy-pool.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
 import type { Row, RowRange, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
@@ -113,7 +114,9 @@ export class View {
     range: KeyRange & Pick<WalkRange, 'outlines' | 'isTransient'>,
   ): AsyncGenerator<PackedRows> {
     if (range.from >= range.to) return;
-    const reader = new SequentialReader(this.#path);
+    // A new buffer for every read would keep the garbage collector busy.
+    const reader = new SequentialReader(this.#path, reusing());
+    const allocate = range.isTransient === true ? reusing() : undefined;
     for await (const { rows, pointers } of this.#chunks(range)) {
       let done = bisect(0, rows.length, (at) => rows.keyAt(at) >= range.from);
       const end = bisect(done, rows.length, (at) => rows.keyAt(at) >= range.to);
@@ -121,21 +124,23 @@ export class View {
       let bytes = 0;
       for (const [at, pointer] of pointers) {
         if (at < done || at >= end) continue;
-        if (large.length > 0 && (at > done || bytes >= BYTES_PER_STEP)) {
-          yield PackedRows.of(range, large);
+        const outline = rows.valueAt(at).subarray(0, -POINTER_BYTES);
+        const isEnough = range.outlines === true && outline.length > 0;
+        // Safety: the values in `large` are copied before the reader overwrites its buffer.
+        const mustRead = !isEnough && !reader.has(pointer);
+        if (large.length > 0 && (at > done || mustRead || bytes >= BYTES_PER_STEP)) {
+          yield PackedRows.of(range, large, allocate);
           large = [];
           bytes = 0;
         }
         if (at > done) yield rows.part(done, at);
-        const outline = rows.valueAt(at).subarray(0, -POINTER_BYTES);
-        const isEnough = range.outlines === true && outline.length > 0;
         const key = rows.keyAt(at);
         const value = isEnough ? outline : await readValue(reader, key, pointer);
         large.push({ key, value });
         bytes += value.length;
         done = at + 1;
       }
-      if (large.length > 0) yield PackedRows.of(range, large);
+      if (large.length > 0) yield PackedRows.of(range, large, allocate);
       if (done < end) yield rows.part(done, end);
     }
   }
