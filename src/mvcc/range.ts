@@ -140,6 +140,9 @@ interface Hit {
   readonly valueStart: string;
 }
 
+/** A read that filters or sorts more keys than this yields before its first step. */
+const SORTED_AT_ONCE_MAX = 100;
+
 /** Reads a range at revision `pinned`. `current` is the revision to report in the result. */
 export function* readRange(
   source: RangeSource,
@@ -178,7 +181,10 @@ export function* readRange(
     // one it is null, and the scan must continue past the limit to count the keys.
     return total === null || counted < expected ? bytes : STOP_SCAN;
   };
-  const scan = scanSteps(source, { from, to }, visit, stepKeysMax);
+  const start = total === null ? from : source.tree.skipDeleted(from);
+  const scan = scanSteps(source, { from: start, to }, visit, stepKeysMax);
+  // All waiters of a lock sort its queue after the same read barrier, and so must take turns.
+  if (selection !== null && expected > SORTED_AT_ONCE_MAX) yield;
   const before = size.bytes;
   for (let step = 0; scan.next().done !== true; step++) {
     if (step === 0 && size.bytes > before) {

@@ -142,3 +142,20 @@ it('the key tree frees sparsely used arena blocks by incremental defragmentation
   expect(arena.usage.bytes).toBeLessThan(2 * live);
   expectKeys(tree, keysBy(8).slice(0, 50));
 });
+
+it('skipDeleted passes long runs of deleted keys, and never a live one', () => {
+  const tree = new Tree();
+  const live = [0, 1, 3000, 3001, 3200, COUNT - 1];
+  for (const key of keysBy(11)) {
+    tree.insert(Object.assign(entryOf(key), { version: live.includes(Number(key)) ? 1 : 0 }));
+  }
+  const wrong = keysBy(1).filter((from) => {
+    const next = must(
+      live.find((i) => i >= Number(from)),
+      'a live key',
+    );
+    const start = Number(tree.skipDeleted(from as Key));
+    return start > next || start < Math.max(Number(from), next - 128);
+  });
+  expect(wrong).toEqual([]);
+});

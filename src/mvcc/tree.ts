@@ -13,6 +13,7 @@
  */
 
 import { assert } from '../base/assert.ts';
+import type { Key } from '../base/types.ts';
 import { Arena } from './arena.ts';
 import { isLive, type KeyEntry } from './key-index.ts';
 import { LEAF_KEYS_MAX, Leaf, type Part } from './leaf.ts';
@@ -172,6 +173,22 @@ export class Tree {
   weightBetween(from: string, to: string | null): number {
     if (to === null) return this.#weight - this.#weightBelow(from);
     return from < to ? this.#weightBelow(to) - this.#weightBelow(from) : 0;
+  }
+
+  /**
+   * Returns where a scan of the live keys from `from` on can begin, which skips the leaves that have
+   * only deleted keys. Such a live key must exist.
+   */
+  skipDeleted(from: Key): Key {
+    let rank = this.#weightBelow(from);
+    let node = this.#root;
+    while (!node.leaf) {
+      let at = 0;
+      while (rank >= (node.weights[at] as number)) rank -= node.weights[at++] as number;
+      node = node.children[at] as Node;
+    }
+    const { key } = node.entry(0);
+    return key > from ? key : from;
   }
 
   /** Visits `from <= key < to` in order until `visit` returns false. */
