@@ -3,16 +3,11 @@
  * response is one line, sent in its own HTTP chunk.
  */
 
-import { constants } from 'node:buffer';
 import { ServerResponse } from 'node:http';
 import type { Writable } from 'node:stream';
-import { detached } from '../../base/copy-pool.ts';
-import { Code, EtcdError, errors } from '../../base/errors.ts';
+import { type EtcdError, errors } from '../../base/errors.ts';
 import { ReassemblyBuffer, requestMemory } from '../../base/flow/memory-budget.ts';
 import { afterPromises } from '../../base/host.ts';
-import { limits } from '../../base/limits.ts';
-import { type Message, Pieces, partsOf } from '../../base/message.ts';
-import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
 import { JsonSplitter } from '../../codec/json-splitter.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
 import { DecodeError } from '../../codec/wire.ts';
@@ -32,26 +27,13 @@ import {
   sendError,
   UnsentLines,
 } from './http-exchange.ts';
+import { JsonLines, type LineSink } from './json-lines.ts';
 
 export interface StreamDeps {
   /** As in etcd, gateway calls are run and counted as gRPC calls. */
   readonly calls: Calls;
   readonly requestBytesMax: number;
   readonly deadlines: Deadlines;
-}
-
-/** The destination of a stream's response lines: an HTTP response or a WebSocket. */
-export interface LineSink {
-  /**
-   * Sends a line, which must end with a line break. A long line is a list of buffers, which several
-   * streams may share.
-   */
-  send(line: string | readonly Buffer[]): void;
-  /** Bytes queued and not yet sent. */
-  readonly bufferedBytes: number;
-  onDrain(fn: () => void): void;
-  /** Ends the stream. `null` means OK. */
-  end(error: EtcdError | null): void;
 }
 
 /** Serves a server-streaming method. The body is its single request. */
@@ -158,62 +140,14 @@ export function openStream(
   caller: Caller,
   sink: LineSink,
 ): StreamCall {
-  return new StreamCall(calls, method, caller, {
-    get bufferedBytes() {
-      return sink.bufferedBytes;
-    },
-    send: (message) => sink.send(lineOf(method.response.type, message)),
-    onDrain: (fn) => sink.onDrain(fn),
-    end: (error) => sink.end(error),
+  const lines = new JsonLines(method.response.type, caller, sink, (error) => {
+    const reported = calls.boundary.toClientError(method.path, error);
+    // The service may have ended the call already, after its last response.
+    calls.boundary.run(method.path, () => lines.end(reported));
+    call.end(reported);
   });
-}
-
-/** Caches the JSON line of each long message, since watchers of the same events share a message. */
-const sharedLines = new WeakMap<Message, readonly Buffer[]>();
-/**
- * Caches the JSON of large key-value pairs, which different messages may share. The JSON is held
- * weakly, so that it does not stay in memory for as long as another cache keeps the pair.
- */
-const sharedPairs = new WeakMap<Uint8Array, WeakRef<Buffer>>();
-const LINE_START = Buffer.from('{"result":');
-const LINE_END = Buffer.from('}\n');
-/**
- * The maximum size of a response line. The whole line is built in memory, and a JavaScript client
- * could not hold a longer one in a string.
- */
-const LINE_BYTES_MAX = constants.MAX_STRING_LENGTH;
-const LINE_TOO_LONG = new EtcdError(
-  Code.RESOURCE_EXHAUSTED,
-  'etcdserver: response is too large for a JSON stream; use gRPC, or a watch with "fragment"',
-);
-
-function lineOf(type: string, message: Message): string | readonly Buffer[] {
-  if (!(message instanceof Pieces) && message.length < limits.sharedPieceBytesMin) {
-    return `{"result":${jsonFromWire(type, message)}}\n`;
-  }
-  const line = sharedLines.get(message) ?? longLine(type, message);
-  sharedLines.set(message, line);
-  return line;
-}
-
-function longLine(type: string, message: Message): readonly Buffer[] {
-  const pieces = { parts: partsOf(message), length: message.length };
-  const line: Buffer[] = [LINE_START];
-  let bytes = 0;
-  for (const chunk of jsonChunks(type, pieces, sharedJson)) {
-    bytes += chunk.length;
-    if (bytes > LINE_BYTES_MAX) throw LINE_TOO_LONG;
-    line.push(detached(chunk));
-  }
-  return [...line, LINE_END];
-}
-
-function sharedJson(type: string, part: Uint8Array): Buffer {
-  const known = sharedPairs.get(part)?.deref();
-  if (known !== undefined) return known;
-  const json = detached(Buffer.from(jsonFromWire(type, part)));
-  sharedPairs.set(part, new WeakRef(json));
-  return json;
+  const call: StreamCall = new StreamCall(calls, method, caller, lines);
+  return call;
 }
 
 function chunkOf(line: string | readonly Buffer[]): string | readonly (string | Buffer)[] {

@@ -12,7 +12,6 @@ import { Deadlines } from '../front/http-deadlines.ts';
 import { requestFromJson, textBytesMax } from './gateway-request.ts';
 import {
   JsonRequests,
-  type LineSink,
   openStream,
   type StreamDeps,
   serveBidi,
@@ -26,6 +25,7 @@ import {
   sendError,
   sendMessage,
 } from './http-exchange.ts';
+import type { LineSink } from './json-lines.ts';
 
 interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
   readonly methods: readonly Method[];

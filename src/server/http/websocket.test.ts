@@ -8,7 +8,7 @@ import { eventually } from '../../../test/support/until.ts';
 import { errors } from '../../base/errors.ts';
 import { CallAccount, ConnectionAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import type { LineSink } from './gateway-stream.ts';
+import type { LineSink } from './json-lines.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 const BYTES_MAX = 100_000;

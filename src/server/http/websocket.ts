@@ -16,8 +16,8 @@ import type { CallAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
 import { unsandboxed } from '../../base/unsandboxed.ts';
 import { streamErrorBody } from './gateway-errors.ts';
-import type { LineSink } from './gateway-stream.ts';
 import { UnsentLines } from './http-exchange.ts';
+import type { LineSink } from './json-lines.ts';
 
 const CLOSE_NORMAL = 1000;
 /** The header size of a client's ping or pong frame, including the masking key. */
