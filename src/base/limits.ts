@@ -135,6 +135,8 @@ export const limits = {
   watchCatchUpRevisionsMax: 1000,
   /** A read of events for lagging watchers stops after this many bytes, but never mid-revision. */
   watchCatchUpBytesMax: 4 * MIB,
+  /** The most work that a lagging watcher spends on the key index. See `readIndexedHistory`. */
+  watchIndexWorkMax: 2000,
   /** Milliseconds for which watchers are served before other work runs. */
   watchTurnMs: 10,
   /**

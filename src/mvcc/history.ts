@@ -4,6 +4,7 @@ import { CopyPool } from '../base/copy-pool.ts';
 import type { Interval } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
+import { type Steps, sorted } from '../base/steps.ts';
 import type { Revision, RowKey } from '../base/types.ts';
 import { type Event, eventBytes, eventFromRow } from './event.ts';
 import { firstRowOf } from './record.ts';
@@ -24,6 +25,7 @@ const EXTRA_BYTES = 256 * 1024;
 export async function readHistory(
   rows: Rows,
   { from, to, revisionsMax }: { from: Revision; to: Revision; revisionsMax: number },
+  yieldToLoop: () => Promise<void>,
 ): Promise<History> {
   const events: Event[] = [];
   const pool = new CopyPool();
@@ -54,15 +56,19 @@ export async function readHistory(
       bytes += event.kv.length;
       events.push(event);
     }
+    if (events.length > limits.scanPageRowsMax) await yieldToLoop();
   }
 }
+
+/** The number of events that a lookup visits or sorts in one step. */
+const STEP_EVENTS = 4096;
 
 /** Indexes a batch of history by key, so that each watcher pays only for its own events. */
 export class EventsByKey {
   readonly next: Revision;
   readonly #events: readonly Event[];
-  /** Indexes into `#events`, sorted by key and then by position. */
-  readonly #sorted: readonly number[];
+  /** Indexes into `#events`, sorted by key and then by position. The first lookup fills it. */
+  #sorted: readonly number[] | null = null;
   /** Caches the last lookup, because many watchers have the same range. */
   #last: {
     readonly range: Interval;
@@ -74,27 +80,25 @@ export class EventsByKey {
   constructor({ events, next }: History) {
     this.next = next;
     this.#events = events;
-    const keys = events.map(({ key }) => key);
-    const compare = (a: number, b: number): number => {
-      const left = keys[a] ?? '';
-      const right = keys[b] ?? '';
-      return left < right ? -1 : left > right ? 1 : a - b;
-    };
-    this.#sorted = events.map((_, i) => i).sort(compare);
   }
 
   /**
    * Returns the events in `range` at or after revision `from`, in revision order. `bytesMax` is a
    * soft limit: the result never splits a revision, and always includes the first one.
    */
-  within(range: Interval, from: Revision, bytesMax = Number.POSITIVE_INFINITY): History {
+  *within(range: Interval, from: Revision, bytesMax = Number.POSITIVE_INFINITY): Steps<History> {
     const last = this.#last;
     const isSameRange = last?.range.from === range.from && last.range.to === range.to;
     if (isSameRange && last.from === from && last.bytesMax === bytesMax) return last.found;
     const events: Event[] = [];
     let bytes = 0;
     let next = this.next;
-    for (const event of this.#inRange(range, from, bytesMax !== Number.POSITIVE_INFINITY)) {
+    let visited = 0;
+    this.#sorted ??= yield* positionsByKey(this.#events);
+    const mayStopEarly = bytesMax !== Number.POSITIVE_INFINITY;
+    for (const event of this.#candidates(this.#sorted, range, from, mayStopEarly)) {
+      if (++visited % STEP_EVENTS === 0) yield;
+      if (event.key < range.from || (range.to !== '' && event.key >= range.to)) continue;
       bytes += eventBytes(event);
       if (bytes > bytesMax && event.revision !== (events.at(-1) ?? event).revision) {
         next = event.revision;
@@ -106,24 +110,28 @@ export class EventsByKey {
     return this.#last.found;
   }
 
-  /** Yields the events in `range` at or after revision `from`, in revision order. */
-  *#inRange(range: Interval, from: Revision, mayStopEarly: boolean): Generator<Event> {
+  /** Yields events from revision `from` on in revision order, among them all those in `range`. */
+  *#candidates(
+    byKey: readonly number[],
+    range: Interval,
+    from: Revision,
+    mayStopEarly: boolean,
+  ): Generator<Event> {
     const all = this.#events;
     const firstAt = (key: string): number =>
-      this.#search((i) => (all[this.#sorted[i] ?? 0]?.key ?? '') < key);
+      this.#search((i) => (all[byKey[i] ?? 0]?.key ?? '') < key);
     const start = firstAt(range.from);
     const end = range.to === '' ? all.length : firstAt(range.to);
-    // `#sorted` is in key order, so each call would re-sort all of the range's events by revision.
+    // `byKey` is in key order, so each call would re-sort all of the range's events by revision.
     // That is quadratic for a watcher that takes many events in small batches, so scan instead.
-    if (mayStopEarly && (end - start) ** 2 > all.length) {
+    if (end - start > STEP_EVENTS || (mayStopEarly && (end - start) ** 2 > all.length)) {
       for (let i = this.#search((i) => (all[i]?.revision ?? 0) < from); i < all.length; i++) {
         const event = all[i];
-        if (event === undefined || event.key < range.from) continue;
-        if (range.to === '' || event.key < range.to) yield event;
+        if (event !== undefined) yield event;
       }
       return;
     }
-    for (const position of this.#sorted.slice(start, end).sort((a, b) => a - b)) {
+    for (const position of byKey.slice(start, end).sort((a, b) => a - b)) {
       const event = all[position];
       if (event !== undefined && event.revision >= from) yield event;
     }
@@ -140,4 +148,23 @@ export class EventsByKey {
     }
     return low;
   }
+}
+
+/** Returns the positions of `events`, sorted by key and then by position. */
+function* positionsByKey(events: readonly Event[]): Steps<readonly number[]> {
+  const keys: string[] = [];
+  const positions: number[] = [];
+  let isSorted = true;
+  for (const { key } of events) {
+    isSorted &&= (keys.at(-1) ?? '') <= key;
+    positions.push(keys.length);
+    if (keys.push(key) % STEP_EVENTS === 0) yield;
+  }
+  // The largest revisions delete a range or the keys of a lease, and do so in key order.
+  if (isSorted) return positions;
+  return yield* sorted(positions, (a, b) => {
+    const left = keys[a] ?? '';
+    const right = keys[b] ?? '';
+    return left < right ? -1 : left > right ? 1 : 0;
+  });
 }

@@ -13,6 +13,7 @@ import { assert } from '../base/assert.ts';
 import { metaRows } from '../base/buckets.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { Exclusive } from '../base/exclusive.ts';
+import type { Interval } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
 import type { Row, Rows, RowWrite } from '../base/ports.ts';
 import { finish, type Steps } from '../base/steps.ts';
@@ -30,6 +31,7 @@ import {
 } from './hash.ts';
 import { type History, readHistory } from './history.ts';
 import { type CheckpointSizes, IndexCheckpoints, type StoreRevisions } from './index-checkpoint.ts';
+import { readIndexedHistory } from './indexed-history.ts';
 import { KeptRecords } from './kept-records.ts';
 import {
   ABSENT,
@@ -397,8 +399,17 @@ export class KvStore {
   ): Promise<History | EtcdError> {
     assert(to <= this.#revision, 'history ends at the current revision');
     if (from < this.#compactRevision) return errors.compacted;
-    const history = await readHistory(this.#rows, { from, to, revisionsMax });
+    const history = await readHistory(this.#rows, { from, to, revisionsMax }, this.#yieldToLoop);
     return from < this.#compactRevision ? errors.compacted : history;
+  }
+
+  /**
+   * Reads all events in `range` from revision `from` on, which must not be compacted. Returns null
+   * if the range has too many keys or events for `workMax`.
+   */
+  fewEventsIn(range: Interval, from: Revision, workMax: number): History | null {
+    assert(from >= this.#compactRevision, 'the index has all of these revisions');
+    return readIndexedHistory(this.#source, range, { from, to: this.#revision, workMax });
   }
 
   async #hashKv(revision: Revision, signal: AbortSignal | null): Promise<HashResult | EtcdError> {

@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest';
 import { Gate, GatedRows } from '../../test/support/gate.ts';
 import { limits } from '../base/limits.ts';
 import type { Random } from '../base/ports.ts';
-import { finish } from '../base/steps.ts';
+import { finish, type Steps } from '../base/steps.ts';
 import { type Key, NO_LEASE, type Revision } from '../base/types.ts';
 import { seededRandom } from '../platform/random.ts';
 import type { Event } from './event.ts';
@@ -25,6 +25,11 @@ Object.assign(limits, { watchCatchUpRevisionsMax: 10, watchEventsAtOnceMax: 5 })
 /** Failed expectations thrown inside deliveries. */
 const failures: unknown[] = [];
 
+function* afterSteps(count: number, take: () => boolean): Steps<boolean> {
+  for (let i = 0; i < count; i++) yield;
+  return take();
+}
+
 class Client implements WatchSink {
   readonly key: Key;
   readonly rangeEnd: Key;
@@ -36,6 +41,8 @@ class Client implements WatchSink {
   compactedAt: Revision | null = null;
   /** The client cancels its watcher once it has received this many events. */
   leavesAfter = Number.POSITIVE_INFINITY;
+  /** The number of steps that each delivery takes. */
+  steps = 0;
   readonly #hub: WatchHub;
 
   constructor(hub: WatchHub, where: { key: Key; rangeEnd: Key }, start: Revision) {
@@ -45,7 +52,12 @@ class Client implements WatchSink {
     this.start = start;
   }
 
-  deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
+  deliver(watcher: Watcher, events: readonly Event[], revision: Revision) {
+    const take = () => this.#take(watcher, events, revision);
+    return this.steps === 0 ? take() : afterSteps(this.steps, take);
+  }
+
+  #take(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     expect(this.cancelled || this.compactedAt !== null).toBe(false);
     if (this.isFull) return false;
     expect(events.length).toBeGreaterThan(0);
@@ -141,6 +153,7 @@ class Bench {
     const asked = random.below(3) === 0 ? 0 : 1 + random.below(store.revision + 6);
     const client = new Client(this.hub, where, asked === 0 ? store.revision + 1 : asked);
     if (random.below(5) === 0) client.leavesAfter = 1 + random.below(5);
+    client.steps = this.pick([0, 0, 0, 3, 40]) ?? 0;
     client.isFull = random.below(5) === 0;
     client.watcher = this.hub.watch(where.key, where.rangeEnd, asked, client);
     this.clients.push(client);
@@ -213,8 +226,10 @@ class Bench {
 
 const nameOf = ({ type, key, revision }: Event): string => `${type} ${key}@${revision}`;
 
-describe.each(Array.from({ length: 20 }, (_, i) => i + 1))('with random seed %d,', (seed) => {
+describe.each(Array.from({ length: 30 }, (_, i) => i + 1))('with random seed %d,', (seed) => {
   it('every watcher gets exactly the history of its range', async () => {
+    // The index serves no watcher, some of them, or nearly all.
+    Object.assign(limits, { watchIndexWorkMax: [-1, 20, 2000][seed % 3] });
     const random = seededRandom(seed);
     const rows = new GatedRows();
     const store = await KvStore.open(rows, { compactionBatchLimit: 7 });

@@ -14,6 +14,9 @@ const NONE = '' as Key;
 const never = new AbortController().signal;
 const noPause = () => Promise.resolve();
 
+// These tests are about scans of the backend. indexed-history.test.ts covers the way through the index.
+Object.assign(limits, { watchIndexWorkMax: -1 });
+
 class Sink implements WatchSink {
   readonly seen: string[] = [];
   readonly headers: number[] = [];

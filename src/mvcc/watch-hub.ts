@@ -10,6 +10,9 @@
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
  *
+ * A lagging watcher with few keys and events gets them through the key index. The others share
+ * scans of the backend.
+ *
  * Each read of history covers twice as many revisions as its watcher consumed since the last read.
  * So the cost of catching up is linear in the events, however few a sink takes at a time, and even
  * if other watchers push the read out of the cache.
@@ -26,6 +29,7 @@ import { EtcdError } from '../base/errors.ts';
 import { type Interval, IntervalTree } from '../base/interval-tree.ts';
 import { limits } from '../base/limits.ts';
 import type { OrderPolicy } from '../base/order-policy.ts';
+import type { Steps } from '../base/steps.ts';
 import type { Key, Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import { EventsByKey } from './history.ts';
@@ -45,8 +49,11 @@ export interface WatchSink {
    * `revision` goes into the response header. It is that of the last event for a live watcher, and
    * otherwise the store's. A full sink takes nothing, returns false and later calls
    * `WatchHub.resume`. The sink may cancel the watcher.
+   *
+   * A sink with much work returns steps, the last of which takes or refuses the events. The hub may
+   * abandon them, and does so if the watcher ends or the store is replaced.
    */
-  deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean;
+  deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean | Steps<boolean>;
   /** The watcher was cancelled because the history that it needs is compacted. */
   compacted(watcher: Watcher, compactRevision: Revision): void;
   /**
@@ -73,6 +80,12 @@ interface WatchHubOptions {
 }
 
 const WATCHERS_PER_CLOCK_READ = 32;
+/** A live watcher whose delivery takes more steps than this gets the events by catching up. */
+const LIVE_STEPS_MAX = 32;
+/** Even the shortest scan reads about this many rows, because the backend verifies whole ranges. */
+const SCAN_ROWS_MIN = 512;
+/** This much work on the key index costs a watcher no more than its lookup in a shared scan. */
+const INDEX_WORK_MIN = 8;
 /** These mirror etcd's `watchResyncPeriod` and `chanBufLen` (responses queued per stream). */
 const ETCD_SYNC_MS = 100;
 const ETCD_QUEUED_MAX = 128;
@@ -227,7 +240,11 @@ export class WatchHub {
         // watcher catch up later. Catching up skips the events before its start revision.
         if (isOver || watcher.nextRevision > first) {
           this.#fallBehind(watcher, Math.max(watcher.nextRevision, first));
-        } else this.#deliverLive(watcher, own, { first, revision });
+        } else {
+          this.#deliverLive(watcher, own, { first, revision });
+          // A delivery that was abandoned has used up the turn.
+          isOver = watcher.state === 'catching-up';
+        }
       }
     }
   }
@@ -309,21 +326,19 @@ export class WatchHub {
     events: readonly Event[],
     { first, revision }: { readonly first: Revision; readonly revision: Revision },
   ): void {
-    if (this.#tryDeliver(watcher, events, revision)) {
-      this.#eventsSent += events.length;
-    } else if (!hasEnded(watcher)) {
+    let isTaken: boolean | null;
+    try {
+      const taking = watcher.sink.deliver(watcher, events, revision);
+      isTaken = typeof taking === 'boolean' ? taking : finishSoon(taking);
+    } catch (error) {
+      return this.#fail(watcher, error);
+    }
+    if (isTaken === null) this.#fallBehind(watcher, first);
+    else if (isTaken) this.#eventsSent += events.length;
+    else if (!hasEnded(watcher)) {
       this.#leaveLive(watcher);
       watcher.nextRevision = first;
       watcher.state = 'blocked';
-    }
-  }
-
-  #tryDeliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
-    try {
-      return watcher.sink.deliver(watcher, events, revision);
-    } catch (error) {
-      this.#fail(watcher, error);
-      return true;
     }
   }
 
@@ -405,25 +420,70 @@ export class WatchHub {
   }
 
   /** Delivers a group's next batch of history. Watchers added meanwhile wait for the next round. */
-  async #advance(group: ReadonlySet<Watcher>): Promise<void> {
+  async #advance(group: Set<Watcher>): Promise<void> {
     const needed = this.#neededBy(group);
     if (needed === null) return;
     const { from, count } = needed;
     const recent = this.#recent.between(from, Math.min(from + count - 1, this.#store.revision));
     const cached = recent === null ? this.#history.find(from) : null;
+    if (recent === null && cached === null) {
+      await this.#inTurns(this.#serveFromIndex(group));
+      if (this.#closed || this.#neededBy(group) === null) return;
+    }
     const events = recent ? new EventsByKey(recent) : (cached ?? (await this.#read(from, count)));
-    let endsMs = this.#options.monotonic() + limits.watchTurnMs;
+    await this.#inTurns(this.#serve(group, from, events, cached === null));
+  }
+
+  /** Runs `steps` until they are done or the hub is closed, and yields when a turn is used up. */
+  async #inTurns(steps: Steps<void>): Promise<void> {
+    const { monotonic, yieldToLoop } = this.#options;
+    let endsMs = monotonic() + limits.watchTurnMs;
+    while (!this.#closed && steps.next().done !== true) {
+      if (monotonic() < endsMs) continue;
+      await yieldToLoop();
+      endsMs = monotonic() + limits.watchTurnMs;
+    }
+    steps.return();
+  }
+
+  /**
+   * Serves the watchers that have few events, and removes them from `group`. Each watcher may spend
+   * its share of what a scan would cost the group, and only before its first scan.
+   */
+  *#serveFromIndex(group: Set<Watcher>): Steps<void> {
+    const { size } = group;
     for (const watcher of group) {
-      if (this.#options.monotonic() >= endsMs) {
-        await this.#options.yieldToLoop();
-        endsMs = this.#options.monotonic() + limits.watchTurnMs;
-      }
-      if (this.#closed) return;
-      if (watcher.state !== 'catching-up') continue;
-      const { nextRevision } = watcher;
+      yield;
+      const store = this.#store;
+      const { state, range, nextRevision, readAtRevision } = watcher;
+      if (state !== 'catching-up' || readAtRevision !== NEVER_READ) continue;
+      if (nextRevision < store.compactRevision) continue;
+      const share = (store.revision - nextRevision + SCAN_ROWS_MIN) / size;
+      const workMax = Math.min(Math.max(share, INDEX_WORK_MIN), limits.watchIndexWorkMax);
+      const history = store.fewEventsIn(range, nextRevision, workMax);
+      if (history === null) continue;
+      group.delete(watcher);
+      // If the sink takes only a part, a scan reads the rest, so that no row is looked up repeatedly.
+      watcher.readAtRevision = nextRevision;
+      yield* this.#deliverHistory(watcher, new EventsByKey(history));
+    }
+  }
+
+  /** Serves `group` with the `events` from revision `from` on. `isFresh` is false for cached ones. */
+  *#serve(
+    group: ReadonlySet<Watcher>,
+    from: Revision,
+    events: EventsByKey | null,
+    isFresh: boolean,
+  ): Steps<void> {
+    for (const watcher of group) {
+      yield;
+      const { state, nextRevision } = watcher;
+      if (state !== 'catching-up') continue;
       const isCovered = events !== null && from <= nextRevision && nextRevision < events.next;
-      if (isCovered && cached === null) watcher.readAtRevision = nextRevision;
-      if (!isCovered || this.#deliverHistory(watcher, events)) this.#place(watcher);
+      if (isCovered && isFresh) watcher.readAtRevision = nextRevision;
+      if (isCovered) yield* this.#deliverHistory(watcher, events);
+      else this.#place(watcher);
     }
   }
 
@@ -464,25 +524,48 @@ export class WatchHub {
     return { from, count: Math.min(first - from + reach, limits.watchCatchUpRevisionsMax) };
   }
 
-  /** Delivers a watcher's next batch. Returns false if the watcher is now blocked or cancelled. */
-  #deliverHistory(watcher: Watcher, events: EventsByKey): boolean {
+  /** Delivers a watcher's next batch, and places it again unless it is then blocked or cancelled. */
+  *#deliverHistory(watcher: Watcher, events: EventsByKey): Steps<void> {
+    const store = this.#store;
+    const steps = this.#offerHistory(watcher, events);
+    try {
+      while (!hasEnded(watcher) && store === this.#store && steps.next().done !== true) yield;
+    } catch (error) {
+      this.#fail(watcher, error);
+    } finally {
+      steps.return();
+    }
+    if (watcher.state === 'catching-up') this.#place(watcher);
+  }
+
+  *#offerHistory(watcher: Watcher, events: EventsByKey): Steps<void> {
     const { range, nextRevision, sink } = watcher;
-    const { events: own, next } = events.within(range, nextRevision, sink.catchUpBytesMax);
+    const { events: own, next } = yield* events.within(range, nextRevision, sink.catchUpBytesMax);
     const [first] = own;
     if (first !== undefined) {
-      const isTaken = this.#tryDeliver(watcher, own, this.#store.revision);
+      const taking = sink.deliver(watcher, own, this.#store.revision);
+      const isTaken = typeof taking === 'boolean' ? taking : yield* taking;
       // The sink may have cancelled the watcher during `deliver`.
-      if (hasEnded(watcher)) return false;
+      if (hasEnded(watcher)) return;
       if (!isTaken) {
         watcher.nextRevision = first.revision;
         watcher.state = 'blocked';
-        return false;
+        return;
       }
       this.#eventsSent += own.length;
     }
     watcher.nextRevision = Math.max(watcher.nextRevision, next);
-    return true;
   }
+}
+
+/** Runs a delivery to a live watcher. Abandons it and returns null if it has too many steps. */
+function finishSoon(steps: Steps<boolean>): boolean | null {
+  for (let count = 0; count < LIVE_STEPS_MAX; count++) {
+    const step = steps.next();
+    if (step.done === true) return step.value;
+  }
+  steps.return(false);
+  return null;
 }
 
 function hasEnded({ state }: Watcher): boolean {

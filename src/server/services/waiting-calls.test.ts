@@ -268,16 +268,18 @@ describe('a watch', () => {
     expect(stream.ended).toBe(errors.tooManyRequests);
   });
 
-  it.each(['history', 'previous pair', 'response'])(
+  it.each(['index', 'history', 'previous pair', 'response'])(
     'fails its stream instead of skipping an event if handling the %s throws',
     async (what) => {
       const error = new Error('broken');
       const fail = () => {
         throw error;
       };
+      if (what === 'index') vi.spyOn(services.store, 'fewEventsIn').mockImplementation(fail);
+      else vi.spyOn(services.store, 'fewEventsIn').mockReturnValue(null);
       if (what === 'history') vi.spyOn(services.store, 'eventsBetween').mockImplementation(fail);
       const stream = await user.watch({ key: 'k', startRevision: 2, prevKv: true });
-      if (what === 'previous pair') vi.spyOn(services.store, 'at').mockImplementation(fail);
+      if (what === 'previous pair') vi.spyOn(services.store, 'pair').mockImplementation(fail);
       if (what === 'response') vi.spyOn(stream, 'send').mockImplementation(fail);
       await root.put({ key: 'k' });
       expect(stream.ended).toBe(error);
@@ -323,6 +325,7 @@ describe.each(['lock', 'campaign'] as const)('a waiting %s call', (method) => {
 
   it('fails and leaves the queue if its watch fails', async () => {
     await root.put({ key: 'k/z' });
+    vi.spyOn(services.store, 'fewEventsIn').mockReturnValue(null);
     vi.spyOn(services.store, 'eventsBetween').mockRejectedValue(new Error('broken'));
     await expect(user.rpc[method]({ name: 'k' })).rejects.toThrow('broken');
     expect((await root.range({ key: 'k/', rangeEnd: 'k0' })).count).toBe(1);

@@ -3,7 +3,8 @@
 import { must } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
 import { contiguous, type Message, Pieces, partsOf } from '../../base/message.ts';
-import { EMPTY_BYTES, type Revision } from '../../base/types.ts';
+import type { Steps } from '../../base/steps.ts';
+import type { Revision } from '../../base/types.ts';
 import { encodeWatchResponse, type WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import { EventType } from '../../codec/gen/mvccpb.ts';
 import { encode, encodeInPieces, type Writer } from '../../codec/wire.ts';
@@ -11,15 +12,7 @@ import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/apply/state-machine.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 
-/**
- * A response whose events are already encoded. `events` is the last field of the message, so those
- * bytes can be appended to the rest.
- */
-export interface PartResponse extends WatchResponse {
-  readonly encoded: Uint8Array;
-}
-
-const EMPTY_RESPONSE: PartResponse = {
+const EMPTY_RESPONSE: WatchResponse = {
   header: null,
   watchId: 0,
   created: false,
@@ -28,16 +21,10 @@ const EMPTY_RESPONSE: PartResponse = {
   cancelReason: '',
   fragment: false,
   events: [],
-  encoded: EMPTY_BYTES,
 };
 
-function writeResponse(w: Writer, response: PartResponse): void {
-  encodeWatchResponse(w, response);
-  w.raw(response.encoded);
-}
-
-export function encodeResponse(fields: Partial<PartResponse>): Uint8Array {
-  return encode(writeResponse, { ...EMPTY_RESPONSE, ...fields });
+export function encodeResponse(fields: Partial<WatchResponse>): Uint8Array {
+  return encode(encodeWatchResponse, { ...EMPTY_RESPONSE, ...fields });
 }
 
 /** The encoded events of whole revisions. A batch has no watch ID, so watches can share it. */
@@ -45,11 +32,14 @@ export interface EventBatch {
   /** The encoded `header` field of a response. */
   readonly header: Uint8Array;
   readonly revision: Revision;
-  /** The encoded `events` field of a response. */
+  /** The encoded `events` field. It is a response's last field, so it can follow the others. */
   readonly bytes: Message;
   /** The end offset of each event in `bytes`. */
   readonly ends: readonly number[];
 }
+
+/** Reads the pair that an event has replaced, or returns null. */
+type ReadPrevious = (event: Event) => Uint8Array | null;
 
 interface Receiver {
   readonly id: number;
@@ -77,13 +67,21 @@ export class EventEncoder {
     this.#context = context;
   }
 
-  /** Encodes events. Previous values are read now, so a later compaction cannot lose them. */
-  batch(events: readonly Event[], revision: Revision, { id, prevKv }: Receiver): EventBatch {
+  /**
+   * Encodes events, with the previous values that exist now. If they are many or large, it returns
+   * steps. The caller must begin those at once, and abandon them if the store is replaced.
+   */
+  batch(
+    events: readonly Event[],
+    revision: Revision,
+    { id, prevKv }: Receiver,
+  ): EventBatch | Steps<EventBatch> {
     const { replica } = this.#context;
     const { term } = replica;
     const last = this.#last;
     const isSame = last?.events === events && last.prevKv === prevKv;
     if (isSame && last.batch.revision === revision && last.term === term) return last.batch;
+    const previous = prevKv ? previousIn(replica.view().store) : null;
     const ends: number[] = [];
     let headerEnd = 0;
     let eventsStart = 0;
@@ -94,14 +92,41 @@ export class EventEncoder {
       headerEnd = w.length;
       writeWatchId(w, id);
       eventsStart = w.length;
-      writeEvents(w, events, prevKv ? replica.view().store : null, ends);
+      writeEvents(w, events, previous, ends);
     }, null);
     const parts = partsOf(response);
     const first = must(parts[0], 'a response has a header');
     const start = first.subarray(eventsStart);
     const bytes = parts.length === 1 ? start : new Pieces([start, ...parts.slice(1)]);
     const batch = { header: first.subarray(0, headerEnd), revision, bytes, ends };
+    if (ends.length < events.length) return this.#complete(batch, events, previous);
     this.#last = { events, prevKv, term, batch, responses: new Map([[id, response]]) };
+    return batch;
+  }
+
+  /** Encodes the `events` that `begun` lacks. A compaction meanwhile deletes no previous value. */
+  *#complete(
+    begun: EventBatch,
+    events: readonly Event[],
+    previous: ReadPrevious | null,
+  ): Steps<EventBatch> {
+    const { replica } = this.#context;
+    const { term } = replica;
+    const { store } = replica.view();
+    const parts = [...partsOf(begun.bytes)];
+    const ends = [...begun.ends];
+    const oldest = must(events[0], 'a batch has events').revision - 1;
+    const release = store.hold(Math.max(oldest, store.compactRevision));
+    try {
+      while (ends.length < events.length) {
+        yield;
+        parts.push(...partsOf(encodeInPieces((w) => writeEvents(w, events, previous, ends), null)));
+      }
+    } finally {
+      release();
+    }
+    const batch = { ...begun, bytes: new Pieces(parts), ends };
+    this.#last = { events, prevKv: previous !== null, term, batch, responses: new Map() };
     return batch;
   }
 
@@ -130,19 +155,19 @@ export class EventEncoder {
       return [this.response([batch], watchId)];
     }
     const part = { ...whole, fragment: true };
-    const bytes = contiguous(batch.bytes);
+    const take = splitter(batch.bytes);
     const eventBytesMax = bytesMax - encodeResponse(part).length;
-    const responses: Uint8Array[] = [];
+    const responses: Message[] = [];
     let from = 0;
     let to = 0;
     for (const end of batch.ends) {
       if (to > from && end - from >= eventBytesMax) {
-        responses.push(encodeResponse({ ...part, encoded: bytes.subarray(from, to) }));
+        responses.push(new Pieces([encodeResponse(part), ...take(to - from)]));
         from = to;
       }
       to = end;
     }
-    responses.push(encodeResponse({ ...whole, encoded: bytes.subarray(from) }));
+    responses.push(new Pieces([encodeResponse(whole), ...take(to - from)]));
     return responses;
   }
 
@@ -157,22 +182,47 @@ function writeWatchId(w: Writer, id: number): void {
   w.int64(id);
 }
 
-/** Encodes events, with `prev_kv` if `previous` is given. Appends their end offsets to `ends`. */
+/** Returns a function that takes the next `length` bytes of `message`, without copying them. */
+function splitter(message: Message): (length: number) => Uint8Array[] {
+  const rest = partsOf(message).toReversed();
+  return (length) => {
+    const taken: Uint8Array[] = [];
+    for (let left = length; left > 0; ) {
+      const part = must(rest.pop(), 'the message has these bytes');
+      if (part.length > left) rest.push(part.subarray(left));
+      taken.push(part.length > left ? part.subarray(0, left) : part);
+      left -= part.length;
+    }
+    return taken;
+  };
+}
+
+/** Returns a reader of the previous values that are not compacted at this moment. */
+function previousIn(store: StoreView): ReadPrevious {
+  const { compactRevision } = store;
+  return ({ type, key, revision, createRevision }) => {
+    const isNew = type === 'put' && createRevision === revision;
+    return isNew || revision <= compactRevision ? null : store.pair(key, revision - 1);
+  };
+}
+
+/** Encodes one step's worth of the events that `ends` lacks, and appends their end offsets to it. */
 function writeEvents(
   w: Writer,
   events: readonly Event[],
-  previous: StoreView | null,
+  previous: ReadPrevious | null,
   ends: number[],
 ): void {
   const first = w.length;
-  for (const event of events) {
+  const offset = ends.at(-1) ?? 0;
+  const count = Math.min(events.length, ends.length + limits.stepKeysMax);
+  while (ends.length < count && w.length - first < limits.stepBytesMax) {
+    const event = events[ends.length] as Event;
     w.uint32(EVENTS_TAG);
     const start = w.open();
-    const isNew = event.type === 'put' && event.createRevision === event.revision;
-    const prevKv = isNew ? null : (previous?.at(event.key, event.revision - 1) ?? null);
-    writeEvent(w, event, prevKv);
+    writeEvent(w, event, previous?.(event) ?? null);
     w.close(start);
-    ends.push(w.length - first);
+    ends.push(offset + w.length - first);
   }
 }
 

@@ -12,6 +12,7 @@ import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
 import { contiguous, type Message } from '../../base/message.ts';
 import type { Stop } from '../../base/ports.ts';
+import type { Steps } from '../../base/steps.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
   FilterType,
@@ -19,6 +20,7 @@ import {
   type WatchCancelRequest,
   type WatchCreateRequest,
   type WatchRequest,
+  type WatchResponse,
 } from '../../codec/gen/etcdserverpb.ts';
 import { Watch as watchRows } from '../../codec/gen/methods.ts';
 import type { Writer } from '../../codec/wire.ts';
@@ -33,12 +35,7 @@ import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/acc
 import type { Input, Output, Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { type PacedWatch, WatchPacer } from './watch-pacer.ts';
-import {
-  type EventBatch,
-  EventEncoder,
-  encodeResponse,
-  type PartResponse,
-} from './watch-responses.ts';
+import { type EventBatch, EventEncoder, encodeResponse } from './watch-responses.ts';
 
 /** The Watch method table, changed to accept responses that are already encoded. */
 export const WATCH = {
@@ -214,12 +211,16 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       : this.#batchBytesMax;
   }
 
-  deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
-    const turnBytes = this.#queue?.leave(watcher) ?? 0;
+  deliver(
+    watcher: Watcher,
+    events: readonly Event[],
+    revision: Revision,
+  ): boolean | Steps<boolean> {
     const watch = this.#byWatcher.get(watcher);
-    if (watch === undefined || !this.#checkPermission(watch)) return true;
+    if (watch === undefined || !this.#checkPermission(watch)) return this.#skip(watcher);
     const { bufferedBytes } = this.#output;
     if (bufferedBytes > 0 && bufferedBytes > this.#context.responses.streamBytesMax) {
+      this.#queue?.leave(watcher);
       this.#blocked.add(watcher);
       this.#resumeOnDrain();
       return false;
@@ -228,10 +229,36 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const wanted = wantsAll
       ? events
       : events.filter(({ type }) => (type === 'put' ? watch.wantsPut : watch.wantsDelete));
-    if (wanted.length === 0) return true;
+    if (wanted.length === 0) return this.#skip(watcher);
     const batch = this.#encoder.batch(wanted, revision, watch);
+    return 'bytes' in batch
+      ? this.#admit(watch, wanted, batch)
+      : this.#admitLater(watch, wanted, batch);
+  }
+
+  /** Takes events without sending them. */
+  #skip(watcher: Watcher): true {
+    this.#queue?.leave(watcher);
+    return true;
+  }
+
+  *#admitLater(
+    watch: Watch,
+    events: readonly Event[],
+    encoding: Steps<EventBatch>,
+  ): Steps<boolean> {
+    const batch = yield* encoding;
+    return this.#checkPermission(watch)
+      ? this.#admit(watch, events, batch)
+      : this.#skip(watch.watcher);
+  }
+
+  /** Sends the `batch` of `events` if there is memory for it. */
+  #admit(watch: Watch, events: readonly Event[], batch: EventBatch): boolean {
+    const { watcher } = watch;
+    const turnBytes = this.#queue?.leave(watcher) ?? 0;
     if (this.#caller.account?.admit(batch.bytes.length, turnBytes) === false) {
-      if (wanted[0]?.revision === wanted.at(-1)?.revision) {
+      if (events[0]?.revision === events.at(-1)?.revision) {
         this.#queue?.wait(watcher, batch.bytes.length);
       } else {
         // Retry with fewer revisions instead of waiting for memory. Previous values can make a
@@ -498,7 +525,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     return headerAt(this.#context);
   }
 
-  #send(fields: Partial<PartResponse>): void {
+  #send(fields: Partial<WatchResponse>): void {
     this.#output.send(encodeResponse(fields));
   }
 

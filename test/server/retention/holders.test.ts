@@ -92,7 +92,11 @@ const HOLDERS: Record<string, (values: Values) => Promise<Values> | Values> = {
       const pair = encodeFields(keyFromText('k'), 1, i + 1, i + 1, value, NO_LEASE);
       rows.put(recordRowKey(i + 1, 0), withinChunk(pair));
     }
-    const { events } = await readHistory(rows, { from: 1, to: values.length, revisionsMax: 1000 });
+    const { events } = await readHistory(
+      rows,
+      { from: 1, to: values.length, revisionsMax: 1000 },
+      async () => {},
+    );
     return events.map(({ kv }) => kv);
   },
   'the table of users': async (values) => {
