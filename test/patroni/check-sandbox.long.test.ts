@@ -2,9 +2,9 @@
 
 import { readdirSync } from 'node:fs';
 import { describe, expect, it, type TestContext, vi } from 'vitest';
+import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import { failedInLab } from '../../src/lab/check/trials/findings.ts';
-import { needsOlderEtcd } from '../../src/lab/config/features.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { A, B, type Change, DEFECTS, filesWith, WITH_SLOT } from '../support/patroni-rules.ts';
 import { ScenarioRun, startCheck } from '../support/patroni-scenario.ts';
@@ -121,6 +121,29 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       failures: [{ resumes: true }],
       advice: [{ recommendedFor: ['standby-loss'], reruns: [{ walBytes: 80 * 2 ** 20 }] }],
     });
+  });
+
+  it.for([
+    ['on the nodes', `${A},${B},10.0.0.3`, true],
+    ['on other machines', '10.0.1.1,10.0.1.2,10.0.1.3', false],
+  ] as const)(
+    'standby-loss says whether the lab kept a member alive, with etcd %s',
+    async ([, hosts, isSpared], test) => {
+      const [file] = filesWith({ both: { 'etcd3.hosts': hosts } });
+      const flags = ['--sandbox', '--only=standby-loss', '--wal=0', '--accept=addresses'];
+      const run = startCheck(JSON.stringify(file), flags, test.onTestFinished);
+      await run.expectExit(0);
+      const { output } = run.program;
+      expect(output).toMatch(isSpared ? /^CONDITIONAL +standby-loss/m : /^PASS +standby-loss/m);
+      expect(/quorum.*\[etcd-spared\]/.test(output), output).toBe(isSpared);
+    },
+  );
+
+  it('failsafe_mode fails if neither the files nor --env give the REST API an address', async (test) => {
+    const both = { 'restapi.connect_address': null };
+    const { failures, output } = await check(test, { both }, 'dcs-outage', 1, '--env=/dev/null');
+    expect(failures.map((trial) => failedInLab(trial, 'writes-resume'))).toEqual([true]);
+    expect(output).toContain('restapi.connect_address is in neither a.yml nor --env');
   });
 
   it('a watchdog reset takes down both the Patroni node and the etcd member on its machine', async (test) => {

@@ -80,6 +80,15 @@ describe.runIf(isInstalled).concurrent('the check', { timeout: LAB_MS_MAX }, () 
     );
   });
 
+  it('prints its verdicts after SIGINT during the advice', async ({ expect, onTestFinished }) => {
+    const run = startCheck(patroniFile(), only('node-crash'), onTestFinished);
+    await run.untilPrinted(/starting a lab for .* with the change/);
+    run.program.kill('SIGINT');
+    await run.expectExit(2);
+    expect(run.program.output).toMatch(/^FAIL +node-crash +\d+ !.*interrupted by SIGINT/ms);
+    expect(run.program.output).not.toContain('The change is');
+  });
+
   it('cleans up after SIGINT', async ({ expect, onTestFinished }) => {
     const run = startCheck(patroniFile(), only('patroni-hang,partition'), onTestFinished);
     await run.untilPrinted(/min left\] running/);

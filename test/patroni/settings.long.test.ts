@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it, type TestContext } from 'vitest';
-import { isOlder } from '../../src/lab/config/features.ts';
+import { isOlder } from '../../src/base/patroni-version.ts';
 import { isInstalled, LAB_MS_MAX, temporaryFiles } from '../support/patroni-lab.ts';
 import { patroniFile, ScenarioRun } from '../support/patroni-scenario.ts';
 

@@ -157,7 +157,7 @@ it("the Patroni check's HTML report shows findings, advice and timelines, and fi
       parts: [{ change: HOSTILE, ...terms }],
     },
     ...{ files: [{ original: HOSTILE, changed: HOSTILE }], recommendedFor: [bad.name] },
-    ...{ reruns: [good], priceRuns: [], unsafeBefore: [] },
+    ...{ reruns: [good], priceRuns: [], unsafeBefore: [], newDefects: [] },
   };
   const report = {
     ...{ ...bad, name: 'mine.yml', failures: [bad], notTested: [HOSTILE] },

@@ -162,9 +162,14 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
   removeLogs(base);
   const work = untilEnded((signal) => check(call, base, progress, signal));
   const report = write(await work.then(() => null, errorMessage));
-  if (report.error !== null) throw new Error(report.error);
-  const logs = report.failures.length === 0 ? '' : `Logs: ${base}.*.log\n`;
-  call.out(`\n${textOf(report)}Results: ${base}.html, .json and .xml\n${logs}`);
+  const { error, failures } = report;
+  if (error === null || failures.some(({ verdict }) => verdict !== null)) {
+    // An interrupted check prints the verdicts that it has, but no change that is half tested.
+    const text = textOf(error === null ? report : { ...report, advice: [] });
+    const logs = failures.length === 0 ? '' : `Logs: ${base}.*.log\n`;
+    call.out(`\n${text}Results: ${base}.html, .json and .xml\n${logs}`);
+  }
+  if (error !== null) throw new Error(error);
   return report.status;
 }
 

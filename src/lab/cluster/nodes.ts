@@ -16,6 +16,7 @@ import {
   valueAt,
 } from '../config/directory.ts';
 import { isOn, synchronousModeOf } from '../config/features.ts';
+import { YAML } from '../config/patroni-yaml.ts';
 import { type FaultSpan, seconds } from '../observe/record.ts';
 import { getJson } from './http.ts';
 import {
@@ -212,7 +213,7 @@ const secondsSince = (ms: number): string => seconds(performance.now() - ms);
 
 /** Changes the dynamic configuration, and returns when every active node has applied it. */
 export async function setConfig(lab: Lab, print: Print, key: string, text: string): Promise<void> {
-  const value: unknown = yaml().parse(text, { version: '1.1' });
+  const value: unknown = yaml().parse(text, YAML);
   // A PostgreSQL parameter's name can contain dots, so it cannot be looked up as a dotted path.
   const [, parameter] = /^postgresql\.parameters\.(.+)/.exec(key) ?? [];
   const isApplied = (node: string): boolean => {

@@ -15,6 +15,7 @@ import {
 } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { delimiter, dirname, join, resolve } from 'node:path';
+import { isOlder } from '../../base/patroni-version.ts';
 import type { Call, CommandError } from '../../cli/commands/command.ts';
 import { describeCommands } from '../config/commands.ts';
 import type { ConfigChange } from '../config/differences.ts';
@@ -26,7 +27,6 @@ import {
   labError,
   readDirectory,
 } from '../config/directory.ts';
-import { isOlder } from '../config/features.ts';
 import { type Plan, portsOf, writeFiles } from '../config/files.ts';
 import { inspectMachine } from '../config/machine.ts';
 import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';

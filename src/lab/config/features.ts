@@ -2,6 +2,8 @@
  * Parses on/off settings as Patroni does, and lists the versions that introduced newer settings.
  */
 
+import { isOlder } from '../../base/patroni-version.ts';
+
 /**
  * The Patroni version that introduced each setting, from the release notes. An older version
  * ignores the setting but still reports it through its REST API, so only the version can tell.
@@ -19,13 +21,6 @@ export const INTRODUCED = {
   thread_stack_size: '4.1.1',
 };
 export const QUORUM_INTRODUCED = '4.0.0';
-
-export const isOlder = (version: string, than: string): boolean =>
-  version.localeCompare(than, 'en', { numeric: true }) < 0;
-
-/** Whether this Patroni lists members and renews leases without a valid token, which etcd 3.7 refuses. */
-export const needsOlderEtcd = (version: string): boolean =>
-  isOlder(version, version.startsWith('4.1.') ? '4.1.1' : '4.0.10');
 
 /** Whether a setting is enabled. `quorum`, a value of synchronous_mode, counts as enabled. */
 export const isOn = (value: unknown): boolean => /^(true|on|yes|1|quorum)$/i.test(String(value));

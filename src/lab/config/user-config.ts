@@ -11,11 +11,10 @@ import { labError, parseYaml, valueAt } from './directory.ts';
 import { watchdogModeOf } from './features.ts';
 import { type Machine, misfitOf } from './machine.ts';
 import type { LabOptions, Settings } from './options.ts';
+import { YAML } from './patroni-yaml.ts';
 import { COMMAND, type Fate, fateOf, keysOf, UNKNOWN } from './settings-table.ts';
 
 const FILE_BYTES_MAX = 1024 * 1024;
-/** Parses YAML as Patroni does, so that `on` and `off` are booleans. */
-export const YAML = { version: '1.1', merge: true, uniqueKeys: false, logLevel: 'error' } as const;
 
 /** Patroni's defaults where the lab's file differs. They apply if the user's file omits the key. */
 const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
@@ -37,7 +36,7 @@ export const nested = (keys: readonly string[], value: unknown): Settings =>
   keys.reduceRight((inner, key) => ({ [key]: inner }), value) as Settings;
 
 export const isMapping = (value: unknown): value is Settings =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
+  typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof Date);
 
 /** Merges `patch` as Patroni does: mappings are merged, null deletes, and other values replace. */
 export function patched(settings: Settings, patch: Settings): Settings {
@@ -180,9 +179,10 @@ export class UserConfig {
 
   /** A string that is equal for two configurations that produce the same lab. */
   get identity(): string {
-    return JSON.stringify([this.#layers, [...this.#nodeLayers]], (key, value) =>
-      key === 'watchdog' && watchdogModeOf(value?.mode) === 'off' ? undefined : value,
-    );
+    return JSON.stringify([this.#layers, [...this.#nodeLayers]], (key, value) => {
+      if (key === 'watchdog' && watchdogModeOf(value?.mode) === 'off') return undefined;
+      return typeof value === 'bigint' ? Number(value) : value;
+    });
   }
 
   get changes(): ConfigChange[] {

@@ -1,12 +1,12 @@
 /** Reads back the settings that Patroni and PostgreSQL use, and compares them with the files. */
 
+import { isOlder } from '../../base/patroni-version.ts';
 import { type Lab, quiet, until } from '../cluster/lab.ts';
 import { dynamicConfigOf, leaderOf } from '../cluster/nodes.ts';
 import type { ConfigChange } from '../config/differences.ts';
 import { configOf, mappingAt, valueAt } from '../config/directory.ts';
 import {
   INTRODUCED,
-  isOlder,
   isOn,
   QUORUM_INTRODUCED,
   synchronousModeOf,

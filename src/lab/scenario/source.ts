@@ -3,6 +3,7 @@
 import { errorAt, lineAt, type TextFile } from '../../config/text-file.ts';
 import { parseYaml, yaml } from '../../config/yaml.ts';
 import type { Settings } from '../config/options.ts';
+import { YAML } from '../config/patroni-yaml.ts';
 import { isMapping } from '../config/user-config.ts';
 
 /** An item of a list in the file. */
@@ -22,7 +23,11 @@ export class Source {
     this.file = file;
     // This first parse is only for its syntax error messages. Patroni also reads YAML 1.1.
     parseYaml(file, '1.1');
-    this.#document = yaml().parseDocument(file.text, { version: '1.1', prettyErrors: false });
+    this.#document = yaml().parseDocument(file.text, {
+      version: '1.1',
+      customTags: YAML.customTags,
+      prettyErrors: false,
+    });
     const [error] = this.#document.errors;
     if (error !== undefined) throw errorAt(file, error.pos[0], error.message);
     this.#root = this.read([], () => this.#document.toJS());

@@ -11,8 +11,9 @@ import { differencesOf } from '../../config/differences.ts';
 import { labError, mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { LabOptions, Settings } from '../../config/options.ts';
+import { YAML } from '../../config/patroni-yaml.ts';
 import { KNOWN_PATHS } from '../../config/settings-table.ts';
-import { isMapping, nested, patched, readYaml, withValue, YAML } from '../../config/user-config.ts';
+import { isMapping, nested, patched, readYaml, withValue } from '../../config/user-config.ts';
 import { isWithin } from '../../sandbox/host.ts';
 import { dataDirIn } from '../../sandbox/node-files.ts';
 import { NO_SUPPLEMENTS, type Supplements, supplemented } from './supplements.ts';
@@ -117,6 +118,8 @@ export class ClusterFiles {
   readonly sources: readonly Source[];
   readonly supplements: Supplements;
   readonly dynamic: Settings;
+  /** Whether a node that may be promoted has a `bootstrap` section. In `nodes`, all have one. */
+  readonly canBootstrap: boolean;
   /** The nodes' files. A single file is shared by all nodes of the lab. */
   readonly nodes: readonly [NodeFile, ...NodeFile[]];
 
@@ -142,6 +145,9 @@ export class ClusterFiles {
     const others = own.filter((source) => source !== first);
     const initial = [first, ...others].map(({ settings }) => valueAt(settings, DCS));
     this.sources = sources;
+    this.canBootstrap = own.some(
+      ({ settings }) => 'bootstrap' in settings && canBePromoted(settings),
+    );
     this.supplements = supplements;
     this.dynamic =
       sources.find(({ isDynamic }) => isDynamic)?.settings ?? initial.find(isMapping) ?? {};
@@ -154,6 +160,11 @@ export class ClusterFiles {
 
   get isPerNode(): boolean {
     return this.nodes.length > 1;
+  }
+
+  /** Whether the user gave the nodes' variables, so that a missing setting is really missing. */
+  get hasVariables(): boolean {
+    return this.supplements.variables.length > 0;
   }
 
   /** The merged settings of all nodes. In a conflict, pg1 wins. */

@@ -1,5 +1,6 @@
 /** Finds settings that Patroni ignores because they are misplaced, and names the right section. */
 
+import { isDeepStrictEqual } from 'node:util';
 import { shownKey } from '../../config/differences.ts';
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
@@ -67,11 +68,9 @@ export function misplacedIn({ nodes }: ClusterFiles): { warnings: Warning[]; unr
   const unread = new Set<string>();
   for (const { settings } of nodes) {
     for (const [path, place] of placesIn(settings)) {
-      const [given, used] = [path, place ?? ''].map((one) =>
-        JSON.stringify(valueAt(settings, one)),
-      );
+      const [given, used] = [path, place ?? ''].map((one) => valueAt(settings, one));
       if (place === undefined) unread.add(shownKey(path));
-      else if (given !== undefined && given !== used) {
+      else if (given !== undefined && !isDeepStrictEqual(given, used)) {
         warnings.set(path, {
           id: path,
           text: `Patroni ignores ${path}. The right place is ${place}.`,

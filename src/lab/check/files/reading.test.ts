@@ -80,7 +80,7 @@ it.each<[string, Settings]>([
 
 it('a failover result carries the caveat that a configured restore_command can stop the standbys', () => {
   const readings = readingsOf(
-    clusterOf({ postgresql: { parameters: { restore_command: 'scp' } } }),
+    clusterOf({ bootstrap: {}, postgresql: { parameters: { restore_command: 'scp' } } }),
   );
   const { checks } = trialOf('node-crash', FAILOVER, { demands: { ...DEMANDS, readings } });
   expect(checks.find(({ text }) => text === 'writes-resume')?.conditions).toEqual([
@@ -122,7 +122,7 @@ it.each([
 );
 
 it('a pass that rests on an untested assumption is labelled CONDITIONAL, and fails only with failsConditional', () => {
-  const readings = readingsOf(clusterOf({ postgresql: { pre_promote: '/fence' } }));
+  const readings = readingsOf(clusterOf({ bootstrap: {}, postgresql: { pre_promote: '/fence' } }));
   const trialWith = (name: string, failsConditional = false) =>
     trialOf(name, FAILOVER, { demands: { ...DEMANDS, readings, failsConditional } });
   const trial = trialWith('node-crash');

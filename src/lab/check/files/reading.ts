@@ -116,7 +116,12 @@ export function readingsOf(cluster: ClusterFiles, allowCommands = false): Readin
   for (const file of cluster.nodes) {
     // With a single file, the other nodes are unknown (undefined), and assumed to be set up alike.
     const others = cluster.isPerNode ? cluster.nodes.filter((one) => one !== file) : [undefined];
-    all.push(...onAddresses(file), ...onForwarding(file), ...onDcs(file), ...onNode(file, cluster));
+    all.push(
+      ...onAddresses(file, cluster),
+      ...onForwarding(file),
+      ...onDcs(file),
+      ...onNode(file, cluster),
+    );
     if (!allowCommands) all.push(...onCommands(file));
     for (const other of others) all.push(...onLogins(file, other), ...onRest(file, other));
   }
@@ -141,7 +146,7 @@ function hostOf(file: NodeFile, section: 'postgresql' | 'restapi'): string | und
   return host === undefined || isLoopback(host) || isWildcard(host) ? undefined : host;
 }
 
-function* onCluster({ nodes, sources, dynamic }: ClusterFiles): Generator<Reading> {
+function* onCluster({ nodes, sources, dynamic, canBootstrap }: ClusterFiles): Generator<Reading> {
   const valuesOf = (path: string) => nodes.flatMap((file) => textAt(file, path) ?? []);
   const prefixes = nodes
     .filter((file) => textAt(file, 'scope') !== undefined)
@@ -178,6 +183,12 @@ function* onCluster({ nodes, sources, dynamic }: ClusterFiles): Generator<Readin
     const text = `the cluster was created from ${nodes[0].path}: the files differ in ${DCS}, so add the output of "patronictl show-config"`;
     yield onlyIf('dynamic', EVERYTHING, text);
   }
+  if (!isLive && !canBootstrap) {
+    const text =
+      'the database already exists: the lab added a bootstrap section, without which a new node ' +
+      'waits for a leader for ever';
+    yield onlyIf('no-bootstrap', EVERYTHING, text);
+  }
 }
 
 function* onSlots(cluster: ClusterFiles): Generator<Reading> {
@@ -206,15 +217,18 @@ function* onSlots(cluster: ClusterFiles): Generator<Reading> {
   }
 }
 
-function* onAddresses(file: NodeFile): Generator<Reading> {
+function* onAddresses(file: NodeFile, { hasVariables }: ClusterFiles): Generator<Reading> {
   const problemOf = (section: 'postgresql' | 'restapi'): string | undefined => {
     const listen = hostsOf(textAt(file, `${section}.listen`));
     const published = textAt(file, `${section}.connect_address`);
     if (listen.length > 0 && listen.every(isLoopback)) {
       return `${section}.listen in ${file.path} is a loopback address`;
     }
-    if (published === undefined || hostOf(file, section) !== undefined) return undefined;
-    return `${section}.connect_address in ${file.path} is ${published}`;
+    if (hostOf(file, section) !== undefined) return undefined;
+    const path = `${section}.connect_address`;
+    if (published !== undefined) return `${path} in ${file.path} is ${published}`;
+    const isMissing = hasVariables && listen.length > 0 && !valueAt(file.settings, path);
+    return isMissing ? `${path} is in neither ${file.path} nor --env` : undefined;
   };
   const postgres = problemOf('postgresql');
   const rest = problemOf('restapi');
@@ -231,10 +245,14 @@ function* onAddresses(file: NodeFile): Generator<Reading> {
     yield onlyIf('restapi-address', { failover: [LOST, RESUME], switchover: [RESUME] }, text);
   }
   for (const section of ['postgresql', 'restapi'] as const) {
-    const isUnnamed = textAt(file, `${section}.listen`) && !hostOf(file, section);
-    if (!isUnnamed || problemOf(section) !== undefined) continue;
-    const text = 'the environment gives each connect_address that the files lack (--env)';
-    yield onlyIf('no-address', FOLLOWING, text);
+    const affects = { ...FOLLOWING, ...(section === 'restapi' && REST_CALLS) };
+    if (textAt(file, `${section}.listen`) === undefined) {
+      const text = `each node has a ${section}.listen, which is in neither the files nor --env`;
+      if (hasVariables) yield onlyIf('no-address', affects, text);
+    } else if (!hostOf(file, section) && problemOf(section) === undefined) {
+      const text = `the environment gives the ${section}.connect_address that the files lack (--env)`;
+      yield onlyIf('no-address', affects, text);
+    }
   }
 }
 

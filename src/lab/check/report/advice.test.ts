@@ -177,3 +177,20 @@ it("the check proposes a synchronous standby outside the primary's site", () => 
   const { advice } = plan([trialOf('site-loss-dc1', FAILOVER, given)], {}, options);
   expect(advice.diff).toContain('synchronous_node_count: 2');
 });
+
+it.each([
+  ['10.0.0.1:8008', ['dcs-outage']],
+  ['0.0.0.0:8008', []],
+])(
+  'the check recommends failsafe_mode only if the nodes can call each other (at %s)',
+  (address, cured) => {
+    const file = { restapi: { listen: '0.0.0.0:8008', connect_address: address } };
+    const { advice, jobs } = plan([trialOf('dcs-outage', STEADY, { resumes: false })], file);
+    for (const { failure, demands, onResult } of jobs) {
+      onResult(
+        trialOf(failure.name, failure.course === 'failover' ? FAILOVER : STEADY, { demands }),
+      );
+    }
+    expect(curedBy(advice)).toEqual(cured);
+  },
+);

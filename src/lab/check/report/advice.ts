@@ -26,9 +26,11 @@ export interface Advice {
   readonly priceRuns: Trial[];
   /** The checks for lost writes or two primaries that already fail without the change. */
   readonly unsafeBefore: readonly string[];
+  /** The defects that the files have only with the change. */
+  readonly newDefects: readonly string[];
 }
 
-/** A change is judged only by the lab's runs, not by static findings in the files. */
+/** A change is judged by the lab's runs, not by the static findings that the files already had. */
 const inLab = ({ status, labStatus }: Check): Check['status'] => labStatus ?? status;
 
 const unsafeIn = ({ name, checks }: Trial): string[] =>
@@ -40,7 +42,7 @@ const unsafeIn = ({ name, checks }: Trial): string[] =>
  * Returns the failures that pass with the change. Returns none if one of `priceRuns` is
  * inconclusive, or if the change newly loses writes or allows two primaries.
  */
-export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
+export function curedBy({ reruns, priceRuns, unsafeBefore, newDefects }: Advice): string[] {
   const isOpen = ({ error, verdict, wasTooBusy, checks }: Trial): boolean =>
     error !== null ||
     verdict === null ||
@@ -49,10 +51,15 @@ export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
   if (priceRuns.some(isOpen)) return [];
   const risks = [...reruns, ...priceRuns].flatMap(unsafeIn);
   if (risks.some((risk) => !unsafeBefore.includes(risk))) return [];
+  const holds = (check: Check): boolean =>
+    inLab(check) === 'passed' && !check.defects?.some((text) => newDefects.includes(text));
   return reruns
-    .filter((trial) => !isOpen(trial) && trial.checks.every((check) => inLab(check) === 'passed'))
+    .filter((trial) => !isOpen(trial) && trial.checks.every(holds))
     .map(({ name }) => name);
 }
+
+const defectsOf = (subject: Subject): string[] =>
+  planned(subject).readings.flatMap(({ status, text }) => (status === 'failed' ? text : []));
 
 interface Planned {
   readonly advice: Advice;
@@ -122,6 +129,7 @@ export function planAdvice(
     reruns,
     priceRuns,
     unsafeBefore: trials.flatMap(unsafeIn),
+    newDefects: defectsOf(changed).filter((text) => !defectsOf(subject).includes(text)),
   };
   const jobs = jobsFor(changed, failures, into, ' with the change');
   return { advice, changed: changed.cluster, jobs };

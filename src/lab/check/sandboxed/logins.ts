@@ -5,11 +5,12 @@
 
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
+import { isOlder } from '../../../base/patroni-version.ts';
 import { type Lab, poll, quiet } from '../../cluster/lab.ts';
 import { get } from '../../cluster/nodes.ts';
 import { run } from '../../cluster/programs.ts';
 import { mappingAt, nameOf, valueAt } from '../../config/directory.ts';
-import { isOlder, isOn } from '../../config/features.ts';
+import { isOn } from '../../config/features.ts';
 import type { Blueprint } from '../../sandbox/build.ts';
 import { type NodeMachine, textOf } from '../../sandbox/layout.ts';
 import { LOGINS_FILE } from '../../sandbox/node-files.ts';

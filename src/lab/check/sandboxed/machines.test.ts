@@ -5,6 +5,7 @@ import { valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import { ClusterFiles } from '../files/cluster-files.ts';
+import { readingsOf } from '../files/reading.ts';
 import { NO_SUPPLEMENTS } from '../files/supplements.ts';
 import { layoutOf } from './machines.ts';
 
@@ -188,3 +189,42 @@ it.each<[Settings, string[]]>([
     expect(layoutOf(cluster, { nodes: 2 }, false, host).readings.map(({ id }) => id)).toEqual(ids);
   },
 );
+
+it.each(['restapi', 'postgresql'])(
+  'the sandbox supplies a missing %s.connect_address only if the variables are unknown',
+  (section) => {
+    const path = `${section}.connect_address`;
+    const { sources } = clusterOf(...filesWith({ b: { [path]: null } }));
+    const outcomeWith = (...variables: Record<string, string>[]) => {
+      const cluster = new ClusterFiles(sources, { ...NO_SUPPLEMENTS, variables });
+      const { machines, readings } = layoutOf(cluster, { nodes: 2 });
+      return [
+        valueAt(machines[1]?.settings, path),
+        ...readings.map((one) => `${one.status} ${one.id}`),
+      ];
+    };
+    const address = valueAt(soundFile('db-b', B), path);
+    const variable = `PATRONI_${section.toUpperCase()}_CONNECT_ADDRESS`;
+    expect(outcomeWith()).toEqual([address, 'conditional no-address']);
+    expect(outcomeWith({})).toEqual([undefined, `failed ${section}-address`]);
+    expect(outcomeWith({}, { [variable]: String(address) })).toEqual([address]);
+  },
+);
+
+it('a listen address that is in neither the files nor the variables is a condition', () => {
+  const { sources } = clusterOf(...filesWith({ b: { restapi: null } }));
+  expect(idsOf(new ClusterFiles(sources, { ...NO_SUPPLEMENTS, variables: [{}] }))).toEqual([
+    'no-address',
+  ]);
+});
+
+it.each<[Settings[], boolean]>([
+  [[{ scope: 'a', postgresql: { data_dir: '/pg' } }], true],
+  [[{ name: 'a' }, { name: 'b', bootstrap: {}, tags: { nofailover: true } }], true],
+  [[{ name: 'a' }, { name: 'b', bootstrap: {} }], false],
+  [[{ scope: 'a' }, { ttl: 30 }], false],
+])('a result is conditional if no node could create the cluster (files: %j)', (files, isOpen) => {
+  const cluster = clusterOf(...files);
+  expect(idsOf(cluster).includes('no-bootstrap')).toBe(isOpen);
+  expect(readingsOf(cluster).some(({ id }) => id === 'no-bootstrap')).toBe(isOpen);
+});

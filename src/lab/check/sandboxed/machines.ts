@@ -1,9 +1,9 @@
 /** Lays out a user's nodes as machines of a sandbox, and supplies the names and addresses they lack. */
 
 import { must } from '../../../base/assert.ts';
+import { needsOlderEtcd } from '../../../base/patroni-version.ts';
 import { differencesOf } from '../../config/differences.ts';
 import { valueAt } from '../../config/directory.ts';
-import { needsOlderEtcd } from '../../config/features.ts';
 import { withValue } from '../../config/user-config.ts';
 import type { Host } from '../../sandbox/host.ts';
 import {

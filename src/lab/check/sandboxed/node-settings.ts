@@ -84,13 +84,15 @@ function withDefaults(file: AddressedNodeFile, { cluster, etcd, standIns }: Cont
     settings = withValue(settings, path, value);
     standIns.add(path, MISSING, condition);
   };
+  if (!cluster.canBootstrap) standIns.add('bootstrap', MISSING, 'no-bootstrap');
   supply('scope', cluster.merged['scope'] ?? 'lab', null);
   supply('name', file.node, null);
   for (const service of SERVICES) {
     const { listen, connect_address: published = listen } = Object(settings[service]);
     const port = portOf(String(published)) ?? PORTS[service];
     supply(`${service}.listen`, `0.0.0.0:${port}`, 'no-address');
-    if (hostsOf(listen).every(isWildcard))
+    const isFinal = cluster.hasVariables && Boolean(listen);
+    if (!isFinal && hostsOf(listen).every(isWildcard))
       supply(`${service}.connect_address`, `${file.address}:${port}`, 'no-address');
   }
   const hosts = etcd.members.flatMap(({ urls }) => urls.map((url) => url.replace(/.*\//, '')));

@@ -232,7 +232,15 @@ it('the report warns that a client that cancels commits loses rows even with the
   const verdict = { ...good, clients: { cancelling: { ...good, lost: [7] } } };
   const failures = [trialOf('node-crash', SPLIT)];
   const reruns = [trialOf('node-crash', FAILOVER, { verdict })];
-  const change = { diff: '', prices: [], parts: [], command: null, files: [], unsafeBefore: [] };
+  const change = {
+    diff: '',
+    prices: [],
+    parts: [],
+    command: null,
+    files: [],
+    unsafeBefore: [],
+    newDefects: [],
+  };
   const { after, notes } = tablesOf({
     failures,
     advice: [{ ...change, reruns, priceRuns: [], recommendedFor: [] }],

@@ -29,6 +29,7 @@ import { type Effective, readEffective } from '../../observe/settings.ts';
 import { isUnknown, STALL_MS, type Verdict, verdictOf } from '../../observe/verdict.ts';
 import { type Result, statusOf } from '../../scenario/result.ts';
 import type { Session } from '../../session.ts';
+import { onlyIf } from '../files/reading.ts';
 import { Consumer } from './consumer.ts';
 import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
 import { type Failure, withQuorumLoss } from './failures.ts';
@@ -70,6 +71,13 @@ export type TrialRunner = (failure: Failure, demands: Demands, logs: string) => 
 /** Extra time beyond Patroni's timing settings, for its REST timeouts, promotion and recovery. */
 const MARGIN_MS = 15_000;
 const REJOIN_MS_MAX = 90_000;
+
+const ETCD_SPARED = onlyIf(
+  'etcd-spared',
+  { any: ['writes-', 'max-downtime'] },
+  "etcd keeps its quorum: the lab kept a dead standby's etcd member alive. If the machines of " +
+    'all standbys die, etcd has no quorum and the primary steps down, as in standby-and-dcs',
+);
 
 export function unfinished({ name, description }: Failure, error: string, logs: string): Trial {
   return {
@@ -166,6 +174,11 @@ export async function runTrial(
     }
     const gone = session.faults.active.flatMap(({ targets }) => targets);
     failure = withQuorumLoss(failure, gone, lab);
+    if (hasSparedMember(session)) {
+      const description = `${failure.description} The lab keeps etcd's quorum alive on their machines.`;
+      failure = { ...failure, description };
+      demands.readings = [...demands.readings, ETCD_SPARED];
+    }
     const struckMs = now();
     const resumes = await watch(session, failure, leader, settings);
     // A primary can still write WAL while its commits wait for a standby, as in a bulk load.
@@ -243,6 +256,11 @@ function keepsQuorumWithout(lab: Lab, nodes: readonly string[]): boolean {
   const gone = nodes.flatMap((node) => machineOf(lab, node));
   const left = lab.members.filter((member) => !gone.includes(member));
   return isQuorum(left, lab.members);
+}
+
+/** Whether etcd has its quorum only because a node was killed without the rest of its machine. */
+function hasSparedMember({ lab, faults }: Session): boolean {
+  return hasQuorum(lab) && faults.active.some(({ action }) => action === 'kill');
 }
 
 function whoIsDetached({ nodes, probes }: Lab): string | null {

@@ -1,12 +1,12 @@
 // The report of a check names each difference between the given files and those that a lab writes.
+// PyYAML reads both, as it does for Patroni.
 
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { parse } from 'yaml';
-import { ClusterFiles } from '../../src/lab/check/files/cluster-files.ts';
+import { type ClusterFiles, readCluster } from '../../src/lab/check/files/cluster-files.ts';
 import { NO_SUPPLEMENTS } from '../../src/lab/check/files/supplements.ts';
 import { caveatsOf } from '../../src/lab/check/report/report.ts';
 import { layoutOf } from '../../src/lab/check/sandboxed/machines.ts';
@@ -15,7 +15,7 @@ import type { ConfigChange } from '../../src/lab/config/differences.ts';
 import { writeFiles } from '../../src/lab/config/files.ts';
 import type { Settings } from '../../src/lab/config/options.ts';
 import { KNOWN_PATHS } from '../../src/lab/config/settings-table.ts';
-import { isMapping, UserConfig, YAML } from '../../src/lab/config/user-config.ts';
+import { isMapping, UserConfig } from '../../src/lab/config/user-config.ts';
 import { Disk, LAB_DIR } from '../../src/lab/sandbox/disk.ts';
 import {
   CONFIG_FILE,
@@ -26,6 +26,7 @@ import {
 import { makeAuthority } from '../../src/tls/x509.ts';
 import { clusterOf, STEADY, trialOf } from '../support/lab-result.ts';
 import { A, filesWith, soundFile, withValues } from '../support/patroni-rules.ts';
+import { readByPyYaml, spellings } from './pyyaml.ts';
 
 const machine = { libraries: [], locales: [], postgresMajor: 15, buffersBytesMax: 2 ** 27 };
 const host = Object({
@@ -47,7 +48,20 @@ const EVERY_SETTING = KNOWN_PATHS.filter(
   /(parameters|recovery_conf|initdb|basebackup)$/.test(path) ? { key: 1 } : `/given/${path}`,
 ]);
 
-const CASES: Readonly<Record<string, readonly Settings[]>> = {
+/** A file with each spelling as a parameter, a dynamic parameter and an item of a list. */
+function fileWith(scalars: readonly string[]): string {
+  const entries = scalars.map((text, i) => `        p${i}: ${text}`).join('\n');
+  const lists = scalars.map((text, i) => `  t${i}:\n    - ${text}`).join('\n');
+  const dynamic = `bootstrap:\n  dcs:\n    postgresql:\n      parameters:\n${entries}`;
+  return `${dynamic}\npostgresql:\n  parameters:\n${entries}\ntags:\n${lists}\n`;
+}
+
+const SPELLINGS = fileWith(spellings(150));
+
+const CASES: Readonly<Record<string, readonly (Settings | string)[]>> = {
+  'scalars of every spelling': [SPELLINGS],
+  'a merge key': ['tags: &all {a: 1}\npostgresql: {parameters: {<<: *all, b: 2}}'],
+  'a file without a bootstrap section': [{ scope: 'a', postgresql: { data_dir: '/pg' } }],
   'a file without addresses': [{ bootstrap: { dcs: { ttl: 20 }, initdb: null } }],
   'one file for all nodes': [
     withValues(soundFile('a', A), { 'restapi.allowlist': ['10.0.0.0/8'] }),
@@ -96,7 +110,9 @@ function reportOn(changes: readonly ConfigChange[], notTested: string[] = []): s
 
 function leavesOf(settings: Settings, prefix = ''): [string, unknown][] {
   return Object.entries(settings).flatMap(([key, value]) =>
-    isMapping(value) ? leavesOf(value, `${prefix}${key}.`) : [[prefix + key, value]],
+    isMapping(value) && Object.keys(value).length > 0
+      ? leavesOf(value, `${prefix}${key}.`)
+      : [[prefix + key, value]],
   );
 }
 
@@ -112,20 +128,29 @@ function missingFrom(report: string, given: Settings, running: Settings): string
       .split(', ') ?? [];
   return [...new Set([...before.keys(), ...after.keys()])]
     .filter((path) => !isDeepStrictEqual(before.get(path), after.get(path)))
+    .map((path) => (path === 'bootstrap.dcs' && !('bootstrap' in given) ? 'bootstrap' : path))
     .filter((path) => !words.some((word) => `${word}.`.startsWith(`${path}.`)))
     .filter((path) => !sections.some((section) => path.startsWith(`${section}.`)));
 }
 
-describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, files) => {
-  const cluster = new ClusterFiles(clusterOf(...files).sources, {
-    ...NO_SUPPLEMENTS,
-    variables: [ENV],
+function clusterFrom(texts: readonly string[]): ClusterFiles {
+  const paths = texts.map((text, i) => {
+    const path = join(dir, `given${i}.yml`);
+    writeFileSync(path, text);
+    return path;
   });
-  const fileOf = (i: number): Settings => files[i] ?? files[0] ?? {};
+  return readCluster(paths, { ...NO_SUPPLEMENTS, variables: [ENV] });
+}
+
+describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, files) => {
+  const texts = files.map((file) => (typeof file === 'string' ? file : JSON.stringify(file)));
+  const given = texts.map(readByPyYaml);
+  const fileOf = (i: number): Settings => given[i] ?? given[0] ?? {};
 
   it.each([false, true])(
     'lists every setting that the sandbox changes (allowCommands: %s)',
     (allowCommands) => {
+      const cluster = clusterFrom(texts);
       const layout = layoutOf(cluster, { nodes: 2, allowCommands }, false, host);
       expect(layout.readings.filter(({ id }) => id === 'unexplained')).toEqual([]);
       const report = reportOn(layout.changes);
@@ -133,7 +158,7 @@ describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, fil
         const disk = new Disk(join(dir, node.node), host);
         writeNodeFiles(node, disk, { host, layout, ca });
         const read = (path: string): string => readFileSync(disk.outside(path), 'utf8');
-        expect(missingFrom(report, fileOf(i), parse(read(CONFIG_FILE), YAML))).toEqual([]);
+        expect(missingFrom(report, fileOf(i), readByPyYaml(read(CONFIG_FILE)))).toEqual([]);
         const variables = [...read(ENV_FILE).matchAll(/(\w+)='(.*)'/g)].map((line) =>
           line.slice(1),
         );
@@ -155,6 +180,7 @@ describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, fil
   it.each([false, true])(
     'lists every setting that a run without the sandbox changes (allowCommands: %s)',
     (allowCommands) => {
+      const cluster = clusterFrom(texts);
       const config = new UserConfig({ ...cluster.optionsFor(2), nodes: 2, allowCommands }, machine);
       const plan = { folder: dir, nodes: 2, members: 1, firstPort: 12_300, isTls: false };
       writeFiles({ ...plan, dcs: 'etcd3', binDir: '/bin', password: '0' }, dir, (text, node) =>
@@ -162,12 +188,18 @@ describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, fil
       );
       const report = reportOn(config.changes, cluster.adaptedPaths);
       for (const i of [0, 1]) {
-        const running = parse(readFileSync(join(dir, `pg${i + 1}.yml`), 'utf8'), YAML);
+        const running = readByPyYaml(readFileSync(join(dir, `pg${i + 1}.yml`), 'utf8'));
         expect(missingFrom(report, fileOf(i), running)).toEqual([]);
       }
       expect(missingFrom(report, ENV, {})).toEqual([]);
     },
   );
+});
+
+it('the file with a recommended change keeps every other value', () => {
+  const change = { 'bootstrap.dcs.failsafe_mode': true };
+  const [changed] = clusterFrom([SPELLINGS]).changed(change).sources;
+  expect(readByPyYaml(changed?.text ?? '')).toEqual(withValues(readByPyYaml(SPELLINGS), change));
 });
 
 it('the report names a setting that the lab changed without a recorded reason, and hides its value', () => {
