@@ -54,12 +54,18 @@ async function withWorker(
     'lab',
     WORKER_WORD,
   ];
+  signal.throwIfAborted();
   const child = spawn(host.tools.bwrap, args, {
     serialization: 'advanced',
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
     detached: true,
-    signal,
   });
+  // Kill the whole group: early in its start, bubblewrap's child does not yet die with its parent.
+  const kill = (): void => {
+    const isRunning = child.exitCode === null && child.signalCode === null;
+    if (isRunning && child.pid !== undefined) process.kill(-child.pid, 'SIGKILL');
+  };
+  signal.addEventListener('abort', kill);
   let errors = '';
   const note = (text: unknown): void => {
     errors = (errors + text).slice(0, ERROR_LENGTH_MAX);
@@ -79,7 +85,8 @@ async function withWorker(
   try {
     await work(ask);
   } finally {
-    child.kill('SIGKILL');
+    signal.removeEventListener('abort', kill);
+    kill();
     await closed;
   }
 }
