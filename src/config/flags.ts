@@ -540,7 +540,12 @@ export const extensionFlags = {
   'ext-open-member-list': bool(
     false,
     'Allow listing members through the JSON API without a token, as etcd did before 3.6.10. ' +
-      'Patroni before 4.0.10 needs this when authentication is enabled.',
+      'An older Patroni needs --ext-old-patroni instead.',
+  ),
+  'ext-old-patroni': bool(
+    false,
+    'Allow listing members and renewing any lease through the JSON API without a token. ' +
+      'Patroni needs this to use a password, before its releases 3.3.9, 4.0.8 and 4.1.1.',
   ),
   'ext-gateway-cert-auth': bool(
     false,

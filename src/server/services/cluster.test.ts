@@ -159,45 +159,32 @@ describe('MemberList', () => {
     auth.grantRole('root', 'root');
     auth.enable();
     const gateway = Object.assign(new FakeCaller(), { overGateway: true });
-    const told = () => lines.filter(({ msg }) => /--ext-open-member-list/.test(String(msg)));
     const ask = (caller: FakeCaller) => service.memberList({ linearizable: false }, caller);
     await expect(ask(new FakeCaller())).rejects.toBe(errors.userEmpty);
-    expect(told()).toHaveLength(0);
     await expect(ask(gateway)).rejects.toBe(errors.userEmpty);
-    expect(told()).toHaveLength(0);
-    await clock.advance(10_000);
     gateway.headers.set('authorization', 'none.1');
     await expect(ask(gateway)).rejects.toBe(errors.invalidAuthToken);
-    expect(told()).toHaveLength(1);
     config.extOpenMemberList = true;
     expect((await ask(gateway)).members).toHaveLength(4);
     await expect(ask(new FakeCaller())).rejects.toBe(errors.userEmpty);
   });
 
   it.each([
-    ['logs in after each refusal', 5000, '10.0.0.1:2', 0],
-    ['moves to another member after each refusal', 300_000, null, 0],
-    ['keeps being refused', 5000, null, 1],
-    ['keeps being refused while another host logs in', 5000, '10.0.0.2:2', 1],
+    ['3.0.2', '', 1],
+    ['3.0.2', 'root', 0],
+    ['4.1.5', '', 0],
   ])(
-    'logs a hint about --ext-open-member-list only after frequent refusals without a login (a client %s)',
-    async (_, ms, loggedIn, count) => {
+    'for Patroni %s with the common name "%s" logs %i hints',
+    async (version, commonName, count) => {
       auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
       auth.grantRole('root', 'root');
       auth.enable();
-      const ask = (address: string, commonName: string) =>
-        service.memberList(
-          { linearizable: false },
-          Object.assign(new FakeCaller(), { overGateway: true, address, commonName }),
-        );
-      for (let port = 10; port < 15; port++) {
-        await expect(ask(`10.0.0.1:${port}`, '')).rejects.toBe(errors.userEmpty);
-        if (loggedIn !== null) await ask(loggedIn, 'root');
-        await clock.advance(ms);
-      }
-      expect(lines.filter(({ msg }) => /--ext-open-member-list/.test(`${msg}`))).toHaveLength(
-        count,
+      const caller = Object.assign(new FakeCaller(), { overGateway: true, commonName });
+      caller.headers.set('grpcgateway-user-agent', `Patroni/${version}`);
+      await Promise.allSettled(
+        [1, 2].map(() => service.memberList({ linearizable: false }, caller)),
       );
+      expect(lines.filter(({ msg }) => /--ext-old-patroni/.test(`${msg}`))).toHaveLength(count);
     },
   );
 });

@@ -10,7 +10,7 @@ import type { Member } from '../../replica/apply/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
-import { MemberListHint } from './member-list-hint.ts';
+import { oldPatroniHint } from './old-patroni-hint.ts';
 
 /** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
 export interface PromotePeers {
@@ -34,8 +34,8 @@ export function createCluster(
   callLeader: CallLeader,
   peers: PromotePeers,
 ): ClusterService {
-  const { config, clock, log, replica, access, observation } = context;
-  const hint = new MemberListHint(log);
+  const { config, replica, access, observation } = context;
+  const hint = oldPatroniHint(context);
   const list = (): readonly Member[] => replica.view().members.list();
   const responseOf = (members: readonly ClusterMember[] = list()) => ({
     // As in etcd, the response headers of this service carry no revision.
@@ -51,15 +51,6 @@ export function createCluster(
     }
     observation.promoted(null);
     return list();
-  };
-  const requireGatewayUser = async (caller: Caller): Promise<void> => {
-    try {
-      await access.requireUser(caller);
-    } catch (error) {
-      if (error instanceof EtcdError) hint.refused(caller, clock.monotonic());
-      throw error;
-    }
-    hint.listed(caller);
   };
   return {
     async memberAdd({ peerUrls, isLearner }, caller) {
@@ -84,8 +75,9 @@ export function createCluster(
 
     async memberList({ linearizable }, caller) {
       if (linearizable) await replica.readBarrier(caller);
-      if (caller?.overGateway !== true) await access.requireUser(caller);
-      else if (!config.extOpenMemberList) await requireGatewayUser(caller);
+      hint(caller);
+      const isOpen = caller?.overGateway && (config.extOpenMemberList || config.extOldPatroni);
+      if (!isOpen) await access.requireUser(caller);
       return responseOf();
     },
 

@@ -24,6 +24,7 @@ import { STALL_HEARTBEATS } from '../../replica/lease/lease-keeper.ts';
 import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
+import { oldPatroniHint } from './old-patroni-hint.ts';
 
 /** Forwards lease requests to the leader. Both methods may reject with `leaseNotFound`. */
 export interface LeasePeers {
@@ -56,7 +57,7 @@ export interface LeaseService extends Service<typeof Lease> {
 export function createLease(
   context: Pick<
     ServiceContext,
-    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'orderPolicy'
+    'config' | 'log' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'orderPolicy'
   >,
   primary: PrimaryLeases,
   callLeader: CallLeader,
@@ -65,6 +66,7 @@ export function createLease(
   const { config, clock, yieldToLoop, replica, access, space, orderPolicy } = context;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
+  const hint = oldPatroniHint(context);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
   const stallMsMax = STALL_HEARTBEATS * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
@@ -98,6 +100,14 @@ export function createLease(
 
   function needsConfirmation(): boolean {
     return stalls !== confirmedStall || clock.monotonic() - tickedMs >= stallMsMax;
+  }
+
+  function checkRenewal(id: LeaseId, caller: Caller | undefined): Promise<void> {
+    const isOpen = config.extOldPatroni && caller?.overGateway;
+    if (!isOpen) return checkLeases(access, caller, 'write', () => [leaseOf(id)]);
+    // The lookup keeps a valid token from expiring, which would cost its client another login.
+    access.nameOf(caller);
+    return Promise.resolve();
   }
 
   async function renewLocally(
@@ -146,7 +156,8 @@ export function createLease(
     },
 
     async renew({ id }, caller, arrivedMs = clock.monotonic()) {
-      const check = () => checkLeases(access, caller, 'write', () => [leaseOf(id)]);
+      hint(caller);
+      const check = () => checkRenewal(id, caller);
       // As in etcd, take the header before renewing, so that its revision cannot exceed that of a
       // concurrent revocation.
       const before = header();

@@ -67,7 +67,7 @@ export async function serveMembers(
 /** Returns the cluster's members. Rejects if v3 auth does not allow the caller to list them. */
 export async function listMembers(context: Context, call: Call): Promise<readonly Member[]> {
   const { replica, config } = context;
-  if (replica.view().auth.enabled && !config.extOpenMemberList) {
+  if (replica.view().auth.enabled && !config.extOpenMemberList && !config.extOldPatroni) {
     await callV3(
       context,
       call,
