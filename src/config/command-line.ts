@@ -31,6 +31,7 @@ import {
 } from './flags.ts';
 import { goQuote, parseBool, ValueError } from './go-text.ts';
 import { featureGateNames, featureGateSpecs } from './kinds.ts';
+import { clusterMistakes, ignoredVariableFiles, withVariablesHint } from './mistakes.ts';
 import { type LogNote, note, redactedArguments, redactedVariable } from './note.ts';
 import {
   ignoredFlags,
@@ -156,7 +157,7 @@ export function parseCommandLine(
   if (outcome.kind === 'error') return failed(state, running, outcome);
   notes.push(running('configured'));
   const resolved = resolveDefaults(draft, processInfo.defaultHost ?? null);
-  const all = [...notes, ...resolved.notes];
+  const all = [...notes, ...resolved.notes, ...clusterMistakes(resolved.config)];
   return { kind: 'run', config: resolved.config, notes: all, isLogSet: isLogSet(state) };
 }
 
@@ -448,7 +449,8 @@ function fromFile(state: ParseState, path: string, readFile: (path: string) => s
   const result = readConfigFile({ name: path, text }, draft);
   state.fileKeys = result.keys;
   if (result.failure?.kind === 'error') {
-    return { kind: 'error', message: result.failure.message, logReady: false };
+    const message = withVariablesHint(result.failure.message, text);
+    return { kind: 'error', message, logReady: false };
   }
   if (result.failure !== null) {
     const exitCode = result.failure.kind === 'panic' ? 2 : 1;
@@ -469,6 +471,7 @@ function fromFile(state: ParseState, path: string, readFile: (path: string) => s
     'loaded server configuration, other configuration command line flags and environment ' +
     'variables will be ignored if provided';
   notes.push(note('configured', 'info', msg, { path }), ...result.ignored);
+  notes.push(...ignoredVariableFiles(path, readFile));
   warnDeprecated(notes, result.keys);
   return outcome;
 }

@@ -35,6 +35,12 @@ import { type ResponseEvents, type ResponseHead, ResponseParser } from './respon
 import { requestStream } from './stream-request.ts';
 import { STREAM_NAMES } from './stream-writer.ts';
 
+const MISMATCH_ADVICE =
+  'all members need the same --initial-cluster and --initial-cluster-token at their first start ' +
+  'or restore, and one that is added later needs --initial-cluster-state=existing. A correction ' +
+  'takes an empty data directory. Empty one only if its member has never been part of the cluster ' +
+  'that you keep, and has no keys that you need';
+
 const DIAL_INTERVAL_MS = 100;
 
 interface Attempt {
@@ -253,6 +259,7 @@ export class StreamReader {
             'local-member-id': local,
             'local-member-cluster-id': hexId(clusterId),
             error: reason,
+            advice: MISMATCH_ADVICE,
           });
           return this.#fail(attempt, reason);
         }

@@ -81,6 +81,19 @@ describe.each(Object.entries(INSTALL))('the %s package', (kind, install) => {
     await host.sh(`test -f ${CONFIG}`);
   });
 
+  it('says that it ignores /etc/default/etcd, and still ignores it after an upgrade', async () => {
+    const host = await network.boot(files);
+    expect(await host.sh(install)).toContain('/etc/default/etcd is not read');
+    await host.write('/etc/default/etcd', 'ETCD_NAME=guide\nETCD_DATA_DIR=/var/lib/etcd/guide');
+    await host.sh('systemctl start etcd; etcdctl put a b');
+    expect(await host.journal()).toMatch(RegExp(`settings in /etc/default/etcd.*only ${CONFIG}`));
+    await host.sh(
+      kind === 'deb' ? `${APT} install /srv/next.deb` : `${RPM} --upgrade --force /srv/etcd.rpm`,
+    );
+    expect(await host.sh('systemctl restart etcd; etcdctl get a')).toBe('a\nb');
+    expect(await host.sh('etcdctl member list')).toContain(', default,');
+  });
+
   it('runs a member on a new disk mounted at /var/lib/etcd', async () => {
     const host = await boot(install);
     await host.sh('mount -t tmpfs -o mode=755 disk /var/lib/etcd');
