@@ -175,12 +175,12 @@ stage_install() {
   step own_tests long
 }
 
-# Six test files install the same packages.
+# Seven test files install the same packages.
 stage_package() {
   export TEST_PACKAGES=$PWD/node_modules/.cache/packages
   step rm -rf "$TEST_PACKAGES"
   step node scripts/package.mjs --out "$TEST_PACKAGES"
-  step suite package
+  PATRONI=$CURRENT_PATRONI/patroni step suite package
   step own_tests long
 }
 

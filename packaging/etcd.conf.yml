@@ -1,5 +1,5 @@
 # A single member that listens on loopback. Each key is a flag name; see etcd --help.
-# With this file, other flags and ETCD_ variables have no effect.
+# With this file, other flags, ETCD_ variables and /etc/default/etcd have no effect.
 
 name: default
 data-dir: /var/lib/etcd/default.etcd
@@ -14,6 +14,9 @@ initial-advertise-peer-urls: http://127.0.0.1:2380
 initial-cluster: default=http://127.0.0.1:2380
 initial-cluster-token: etcd-cluster
 initial-cluster-state: new
+
+# The JSON API, which Patroni uses. With a file, etcd 3.4 serves it only if this is set.
+enable-grpc-gateway: true
 
 # Storage quota and history retention.
 quota-backend-bytes: 2147483648

@@ -1,11 +1,11 @@
 // Replacing another package of etcd with ours, under real systemd: no data or setting may be lost.
-import { mkdtemp, readFile, rm } from 'node:fs/promises';
+import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { commandsOf } from '../support/markdown.ts';
 import type { Program } from '../support/program.ts';
 import { until } from '../support/until.ts';
+import { goBackBySnapshot, LOGIN, manual, PREPARE_FOR_MANUAL } from './debian-procedures.ts';
 import {
   APT,
   buildDebVariant,
@@ -46,22 +46,6 @@ afterEach(() => network[Symbol.asyncDispose]());
 const boot = () => network.boot(files);
 const versionOf = (host: Host) => host.sh('curl -fsS http://127.0.0.1:2379/version');
 
-const page = await readFile('docs/migrating.md', 'utf8');
-
-/** The commands of the manual's first block that contains the text, as a script for root. */
-const manual = (containing: string) =>
-  `cd /srv\n${commandsOf(page, { containing }).join('\n').replaceAll('sudo ', '')}`;
-
-/** Gives the deb the manual's name, and apt a repository with Debian's etcd and the answer yes. */
-const PREPARE_FOR_MANUAL = `cd /srv; ln etcd.deb etcd_new.deb
-  for deb in etcd-{server,client}_*.deb; do
-    dpkg-deb --field $deb
-    printf 'Filename: %s\\nSize: %s\\nSHA256: %.64s\\n\\n' $deb $(stat -c %s $deb) "$(sha256sum $deb)"
-  done >Packages
-  echo 'deb [trusted=yes] file:/srv ./' >/etc/apt/sources.list
-  echo 'APT::Get::Assume-Yes "true"; Dpkg::Use-Pty "0";' >/etc/apt/apt.conf
-  apt-get update`;
-
 /** Waits for the start that the boot has begun. It never starts the service itself. */
 async function rebootAndServe(host: Host): Promise<void> {
   await host.reboot();
@@ -87,8 +71,6 @@ describe('a cluster of Debian’s etcd-server', () => {
     await until('a write through each member', () => members().size === 3, 60_000);
   }
 
-  const LOGIN = 'export ETCDCTL_USER=root:secret';
-
   /** Adds a key with a lease, and a user who may read only that key. */
   const addTenant = (name: string) => `lease=$(etcdctl lease grant 3600 | cut -d' ' -f2)
     etcdctl put --lease=$lease ${name} leased
@@ -103,18 +85,6 @@ describe('a cluster of Debian’s etcd-server', () => {
       etcdctl lease timetolive --keys $lease | sed 's/remaining([0-9]*s)//'
     done
     etcdctl user list`);
-
-  async function goBackBySnapshot(hosts: readonly [Host, ...Host[]]): Promise<void> {
-    await hosts[0].sh(`${LOGIN}; ${manual('snapshot save')}`);
-    for (const host of hosts.slice(1))
-      await host.copy(hosts[0].pathOf('/srv/back.db'), '/srv/back.db');
-    for (const host of hosts) {
-      await host.sh(`NAME=${host.name} PEER_URL=http://${host.ip}:2380 TOKEN=back-1
-        CLUSTER=${hosts.map(({ name, ip }) => `${name}=http://${ip}:2380`)}
-        ${manual('snapshot restore')}`);
-    }
-    await Promise.all(hosts.map((host) => host.sh(`${LOGIN}; ${manual('confold etcd-server\n')}`)));
-  }
 
   it('loses no data in a package swap, a purge, a reboot, an upgrade and a rollback', {
     timeout: STORY_MS_MAX,
@@ -131,7 +101,7 @@ describe('a cluster of Debian’s etcd-server', () => {
         ETCD_ADVERTISE_CLIENT_URLS=http://${host.ip}:2379
         ETCD_INITIAL_ADVERTISE_PEER_URLS=http://${host.ip}:2380
         ETCD_INITIAL_CLUSTER=${hosts.map(({ name, ip }) => `${name}=http://${ip}:2380`)}
-        ETCD_EXT_OPEN_MEMBER_LIST=true
+        ETCD_EXT_OLD_PATRONI=true
         DAEMON_ARGS="--listen-peer-urls http://${host.ip}:2380"`;
       await host.write('/etc/default/etcd', settings);
     }

@@ -48,7 +48,7 @@ export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 until systemd-nspawn --boot --directory=root --machine="$3" --register=no --keep-unit \\
   --console=read-only --resolv-conf=off --link-journal=no || [ $? != 133 ]; do :; done`;
 
-function childrenOf(pid: number): number[] {
+export function childrenOf(pid: number): number[] {
   try {
     const text = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8');
     return text.split(' ').filter(Boolean).map(Number);
