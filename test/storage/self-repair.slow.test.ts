@@ -225,6 +225,6 @@ describe('one of three members', { timeout: 60_000 }, () => {
     const { follower } = await cluster(3, 'new', { electionTimeout: 5000 });
     await makeStale(follower, follower.dataDir);
     await expect(follower.start()).rejects.toThrow(/WAL in .* is truncated or lost/);
-    expect(existsSync(join(follower.dataDir, 'member', 'wal-lost'))).toBe(true);
+    expect(existsSync(join(follower.dataDir, 'member', 'wal-lost'))).toBe(false);
   });
 });

@@ -28,7 +28,7 @@ import type { ClientRuntime } from '../../client/runtime.ts';
 import { effective } from '../../config/start.ts';
 import type { Call } from '../../peer/headers.ts';
 import { BootstrapError, type Start } from '../../replica/bootstrap/bootstrap.ts';
-import { LostDataError } from '../../replica/bootstrap/bootstrap-error.ts';
+import { LostDataError, RolledBackError } from '../../replica/bootstrap/bootstrap-error.ts';
 import { hasMarker, setMarker } from '../../replica/data-loss/markers.ts';
 import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../../replica/roles.ts';
 import type { JoinerParts, PeerRequester, SelfJoin } from '../ports.ts';
@@ -129,6 +129,7 @@ export class Joiner implements SelfJoin {
   async replace(loss: Error): Promise<void> {
     const { config, log } = this.#parts;
     const evidence = loss instanceof LostDataError ? loss.evidence : loss.message;
+    const isRolledBack = loss instanceof RolledBackError;
     log.error("this member's data is beyond repair", { error: evidence });
     try {
       const { kept, next } = await this.#files.asides();
@@ -138,10 +139,11 @@ export class Joiner implements SelfJoin {
             `replacement, delete ${kept.join(', ')} in ${config.dataDir}`,
         );
       }
-      await this.#replace(await this.#oldIdentity(), next);
+      await this.#replace({ ...(await this.#oldIdentity()), isRolledBack }, next);
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      throw new BootstrapError(`${error.message}. Its data cannot be used: ${evidence}`);
+      const state = isRolledBack ? 'is out of date' : 'cannot be used';
+      throw new BootstrapError(`${error.message}. Its data ${state}: ${evidence}`);
     }
   }
 

@@ -62,6 +62,8 @@ export type Occupant = 'self' | 'other' | 'nobody' | 'nobody here' | 'unknown';
 export interface OldIdentity {
   readonly clusterId: ClusterId | null;
   readonly memberId: MemberId | null;
+  /** Whether the data is only out of date, so that the member can use it under another leader. */
+  readonly isRolledBack?: boolean;
 }
 
 interface MembershipChangesDeps extends RoundDeps {
@@ -147,7 +149,11 @@ export class MembershipChanges {
     let mayBeRemoved = record.isBegun;
     let { clusterId, memberId } = old;
     return inRounds(this.#deps, async () => {
-      const list = await this.#list(clusterId);
+      const list = await this.#list(clusterId).catch((error: unknown) => {
+        if (!old.isRolledBack || mayBeRemoved || !(error instanceof NotYet)) throw error;
+        // The quorum may need this member, as when several machines were reverted together.
+        throw refusal(`${error.message}, so start this member again with the data that it has`);
+      });
       await this.#takeUrlsBack(list);
       const member =
         memberId === null

@@ -32,6 +32,12 @@ export class LostDataError extends BootstrapError {
 }
 
 /**
+ * The member's data is intact, but older than what it has acknowledged to the present leader, as
+ * after its machine was reverted to a snapshot. The member can use it under another leader.
+ */
+export class RolledBackError extends LostDataError {}
+
+/**
  * The member's data is readable, but results from a different history of writes than the rest of
  * its cluster's, for example because only this member was restored from a backup.
  */

@@ -22,6 +22,7 @@ import {
   DisputedError,
   DivergedError,
   LostDataError,
+  RolledBackError,
 } from '../bootstrap/bootstrap-error.ts';
 import type { Marker } from './markers.ts';
 
@@ -108,13 +109,24 @@ export const verdictOn = {
    * entries beyond `lastIndex`, the end of this member's log. The member must have acknowledged
    * those entries and then lost them, and that leader will not send them again in its term.
    *
+   * The decision asks for no marker file, so the member next starts as etcd's would. Machines that
+   * were reverted together would otherwise all stay out of quorums, and wait for each other.
+   */
+  shortLog(config: Settings, lastIndex: Index): StopVerdict {
+    const { evidence } = shortLogError(config, lastIndex);
+    return { action: 'stop', error: new RolledBackError(evidence, `. ${SHORT_LOG_REMEDY}`) };
+  },
+
+  /**
+   * Returns the decision on the same evidence as `shortLog`, for a member that has started without
+   * any entry from a leader, and so has lost its whole WAL.
+   *
    * The decision also asks for the file `wal-lost`, which keeps the member out of quorums after a
    * restart until it has caught up. That is unnecessary, and left out, if the leader's member list
    * (`list`, or `null` if unknown) has at most two voters.
    */
-  shortLog(config: Settings, lastIndex: Index, list: readonly Member[] | null): StopVerdict {
-    const evidence = `it ends at entry ${lastIndex}, but more was acknowledged`;
-    const error = lostWalError(effective(config).walDir, evidence, SHORT_LOG_REMEDY);
+  emptiedLog(config: Settings, lastIndex: Index, list: readonly Member[] | null): StopVerdict {
+    const error = shortLogError(config, lastIndex);
     if (list !== null && !needsRecovery(list)) return { action: 'stop', error };
     return { action: 'stop', error, marker: 'wal-lost' };
   },
@@ -242,7 +254,12 @@ export const LOST_WAL_REMEDY: string =
 
 const SHORT_LOG_REMEDY =
   'Nothing was deleted. This leader will not send those entries again, so choose another with ' +
-  `etcdctl move-leader and start the member again, or replace it ${BY_HAND}`;
+  `etcdctl move-leader if it still has a quorum, and start the member again, or replace it ${BY_HAND}`;
+
+function shortLogError(config: Settings, lastIndex: Index): LostDataError {
+  const evidence = `it ends at entry ${lastIndex}, but more was acknowledged`;
+  return lostWalError(effective(config).walDir, evidence, SHORT_LOG_REMEDY);
+}
 
 /** Returns the error that stops a member whose WAL is known to lack entries. */
 export function lostWalError(

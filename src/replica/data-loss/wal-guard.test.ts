@@ -133,7 +133,7 @@ describe('a member that lost its data and hears from a leader with no record of 
     await walWrite.open();
     const { config } = lone.options;
     const guard = lone.replica.walGuard as WalGuard;
-    const stopped = guard.stop(verdictOn.shortLog(config, 4, null));
+    const stopped = guard.stop(verdictOn.emptiedLog(config, 4, null));
     guard.ownProposalApplied();
     guard.persisted({ term: 2, vote: from, commit: 4 });
     await stopped;

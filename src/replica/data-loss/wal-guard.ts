@@ -76,7 +76,8 @@ export class WalGuard {
   readonly #raft: Raft;
   readonly #replica: GuardedReplica;
   /** Whether the log has no durable entry from any leader. Once false, it stays false. */
-  #isBlank = true;
+  #isBlank: boolean;
+  readonly #hasStartedBlank: boolean;
   /**
    * Whether the log is known to have all entries that were committed before this start. That is so
    * once a new proposal of this member has been applied, or after --force-new-cluster.
@@ -135,7 +136,8 @@ export class WalGuard {
     this.#isLogComplete = started.forced !== null;
     this.#hasMarker = started.raft.abstains;
     this.#isUncompared = started.isUncompared;
-    this.#updateBlank();
+    this.#isBlank = isBlank(started.raft);
+    this.#hasStartedBlank = this.#isBlank;
   }
 
   /**
@@ -368,11 +370,9 @@ export class WalGuard {
     return isListed ? lists.some(showsLoss) : null;
   }
 
-  async #listOf(
-    peer: MemberId,
-    timeoutMs = effective(this.#options.config).requestTimeoutMs,
-  ): Promise<readonly Member[] | null> {
-    const { membersAt } = this.#options;
+  async #listOf(peer: MemberId): Promise<readonly Member[] | null> {
+    const { membersAt, config } = this.#options;
+    const timeoutMs = effective(config).requestTimeoutMs;
     for (const url of this.#addresses().get(peer) ?? []) {
       const list = await membersAt?.(url, timeoutMs).catch(() => null);
       if (list?.clusterId === this.#started.clusterId) return list.members;
@@ -406,10 +406,12 @@ export class WalGuard {
     this.#isStopping = true;
     const { lastIndex } = this.#raft;
     const { config } = this.#options;
-    const { electionTimeoutMs, requestTimeoutMs } = effective(config);
-    // A member that has caught up before is serving old keys, so it waits only briefly for the list.
-    this.#listOf(leader, this.#isLogComplete ? electionTimeoutMs : requestTimeoutMs)
-      .then((list) => this.stop(verdictOn.shortLog(config, lastIndex, list)))
+    if (this.#isLogComplete || !this.#hasStartedBlank) {
+      void this.stop(verdictOn.shortLog(config, lastIndex));
+      return;
+    }
+    this.#listOf(leader)
+      .then((list) => this.stop(verdictOn.emptiedLog(config, lastIndex, list)))
       .catch(this.#replica.fail);
   }
 
@@ -459,7 +461,7 @@ export class WalGuard {
    * which makes a restart continue the recovery, is removed only here, once that vote is durable.
    */
   persisted(hardState: HardState | null): void {
-    if (this.#isBlank) this.#updateBlank();
+    this.#isBlank &&= isBlank(this.#raft);
     if (this.#isLogComplete && (hardState?.vote ?? null) !== null) this.#clearLostWal();
   }
 
@@ -490,11 +492,6 @@ export class WalGuard {
     ]);
   }
 
-  #updateBlank(): void {
-    const raft = this.#raft;
-    this.#isBlank = raft.snapshotPending || (raft.termAt(raft.durableIndex) ?? 0) <= BOOTSTRAP_TERM;
-  }
-
   /**
    * Lists the other members with their peer URLs, for the log. A member that was restarted before
    * it received any entry has no member list, and knows the others only from --initial-cluster.
@@ -507,6 +504,11 @@ export class WalGuard {
     const listed = [...initialClusterUrls(initialCluster)].filter(([other]) => other !== name);
     return listed.map(([other, urls]) => `${other}=${urls.join()}`);
   }
+}
+
+/** Whether the log has no durable entry from any leader. */
+export function isBlank(raft: Raft): boolean {
+  return raft.snapshotPending || (raft.termAt(raft.durableIndex) ?? 0) <= BOOTSTRAP_TERM;
 }
 
 function describe({ id, peerUrls }: PeerAddress): string {

@@ -30,7 +30,7 @@ const [A, B, C, STRANGER] = [1n, 2n, 3n, 9n] as [MemberId, MemberId, MemberId, M
 const entry = (index: number) => ({ ...putEntry(`k${index}`, 'v'), term: 2, index });
 
 /** The WAL has four entries of term 2. The member needs those up to 3, or a snapshot from 2 on. */
-async function fetching({ active = [A, B], distrusted = [] as MemberId[] } = {}) {
+async function fetching({ active = [A, B], distrusted = [] as MemberId[], logTerm = 2 } = {}) {
   const leader = await startLeader();
   const { lone, options } = await Follower.start(leader);
   await lone.close();
@@ -38,7 +38,7 @@ async function fetching({ active = [A, B], distrusted = [] as MemberId[] } = {})
   const open = () => Wal.open(disk, 'data/member/wal', { clock });
   const { wal } = await open();
   await wal.append({
-    entries: [1, 2, 3, 4].map(entry),
+    entries: [1, 2, 3, 4].map((index) => ({ ...entry(index), term: logTerm })),
     hardState: { term: 2, vote: null, commit: 3 },
     mustSync: true,
   });
@@ -168,11 +168,14 @@ describe('a member that is fetching its state from peers', () => {
 });
 
 describe('fetching the state from peers fails', () => {
-  it('if the WAL lacks entries that were acknowledged', async () => {
-    const { options, result, hear } = await fetching();
+  it.each([
+    { wal: 'was rolled back', logTerm: 2, isMarked: false },
+    { wal: 'has no entry from a leader', logTerm: 1, isMarked: true },
+  ])('if the WAL lacks acknowledged entries, and $wal', async ({ logTerm, isMarked }) => {
+    const { options, result, hear } = await fetching({ logTerm });
     await hear('heartbeat', { commit: 5 });
     expect(String(result.value)).toContain('but more was acknowledged');
-    expect(await hasMarker(options, 'wal-lost')).toBe(true);
+    expect(await hasMarker(options, 'wal-lost')).toBe(isMarked);
   });
 
   it('if the member was removed', async () => {

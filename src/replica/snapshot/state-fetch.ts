@@ -32,6 +32,7 @@ import { restoreRaft } from '../bootstrap/bootstrap.ts';
 import { BootstrapError } from '../bootstrap/bootstrap-error.ts';
 import { readMarkers, setMarker } from '../data-loss/markers.ts';
 import { verdictOn } from '../data-loss/policy.ts';
+import { isBlank } from '../data-loss/wal-guard.ts';
 import type { ReceivedSnapshot } from '../durability.ts';
 import { loadPeerSnapshot } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
@@ -185,7 +186,9 @@ class StateFetch {
   async #step(message: Message): Promise<void> {
     const { peers, recovered, config } = this.#options;
     if (this.#raft.step(message) === LOST_LOG) {
-      const { marker, error } = verdictOn.shortLog(config, this.#raft.lastIndex, null);
+      const { marker, error } = isBlank(this.#raft)
+        ? verdictOn.emptiedLog(config, this.#raft.lastIndex, null)
+        : verdictOn.shortLog(config, this.#raft.lastIndex);
       if (marker !== undefined) await setMarker(this.#options, marker);
       throw error;
     }

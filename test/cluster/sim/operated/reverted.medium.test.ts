@@ -2,7 +2,9 @@
 
 import { describe, expect, it, vi } from 'vitest';
 import { must } from '../../../../src/base/assert.ts';
+import { SimulatedBackends } from '../../../../src/kit/simulation/backends.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
+import { setMarker } from '../../../../src/replica/data-loss/markers.ts';
 import { checkNoAlarm, checkSameData, checkServing, read } from './checks.ts';
 import { apiOf, files, running, stopped } from './compared.ts';
 import { add, bootstrapTogether, PROCEDURES, remove } from './procedures.ts';
@@ -44,14 +46,8 @@ async function cureMinority(site: Site, down: readonly Machine[]): Promise<void>
 async function followAdvice(site: Site): Promise<void> {
   const down: Machine[] = [];
   for (const one of site.members) if ((await read(site, one)) === null) down.push(one);
-  if (down.length === 0) return;
-  if (down.length < site.members.length) return cureMinority(site, down);
-  expect(site.warnedOf('--force-new-cluster')).toHaveLength(down.length);
-  const lastIndex = (one: Machine): number => one.running?.started.raft.lastIndex ?? 0;
-  const survivor = down.reduce((best, one) => (lastIndex(one) > lastIndex(best) ? one : best));
-  const acknowledged = new Map(site.acknowledged);
-  await PROCEDURES['recover from lost quorum'](site, survivor);
-  site.acknowledged = acknowledged;
+  expect(down.length).toBeLessThan(site.members.length / 2);
+  await cureMinority(site, down);
 }
 
 /** Followers are alike, so these are all sets of members. */
@@ -99,24 +95,112 @@ describe.each([false, true])(
   },
 );
 
+/** Saves the disk of a running machine. Returns the revert, after which the machine boots. */
+function saveDisk(site: Site, machine: Machine): () => void {
+  const { files, backends } = machine.disk.contents;
+  const copy = files.copy();
+  const saved = { files: copy, backends: new SimulatedBackends(copy, site.config, backends) };
+  return () => {
+    machine.kill();
+    machine.disk.replace(saved);
+    machine.boot();
+  };
+}
+
+/** Saves the machines in turn, with writes in between, and later reverts them together. */
+async function revertAll(site: Site, order: readonly Machine[], withMemory: readonly Machine[]) {
+  const leader = leaderOf(site);
+  const kept = new Map(site.acknowledged);
+  const reverts: (() => void)[] = [];
+  for (const machine of order) {
+    reverts.push(withMemory.includes(machine) ? machine.saveWithMemory() : saveDisk(site, machine));
+    await checkServing(site, site.members);
+    await site.write(leader, 3);
+    await site.until(500);
+  }
+  for (const machine of order) machine.kill();
+  // Messages in flight do not outlive the machines.
+  await site.until(200);
+  for (const revert of reverts) revert();
+  site.acknowledged = kept;
+}
+
+async function startLab(joins: boolean) {
+  const site = new Site(SEED);
+  site.mayBootstrap = joins;
+  await bootstrapTogether(site, 3);
+  await site.until(2000);
+  const leader = leaderOf(site);
+  await site.write(leader, 3);
+  await site.until(500);
+  const [a, b] = site.others(leader) as [Machine, Machine];
+  return { site, leader, a, b };
+}
+
+const ORDERS = [
+  ['leader', 'a', 'b'],
+  ['leader', 'b', 'a'],
+  ['a', 'leader', 'b'],
+  ['b', 'leader', 'a'],
+  ['a', 'b', 'leader'],
+  ['b', 'a', 'leader'],
+] as const;
+
+describe.each([false, true])('machines that are reverted together (--ext-join: %s)', (joins) => {
+  describe.each(['all', 'none', 'the leader'] as const)('with the memory of %s', (memory) => {
+    it.each(ORDERS)('regain a quorum after snapshots of %s, %s and %s', async (...order) => {
+      const { site, ...roles } = await startLab(joins);
+      const withMemory = { all: site.members, none: [], 'the leader': [roles.leader] }[memory];
+      await revertAll(
+        site,
+        order.map((role) => roles[role]),
+        withMemory,
+      );
+      await site.until(30_000);
+      if (memory !== 'none' && order[2] === 'leader') {
+        for (const one of [roles.a, roles.b])
+          expect(hasSaid(site, one, 'more was acknowledged')).toBe(true);
+      }
+      // One member may stay out: the earliest, if the leader has kept a quorum and so its term, or
+      // the latest, if the other two have elected a leader that lacks its writes.
+      const isTermKept = memory !== 'none' && order[1] === 'leader';
+      const isOutvoted = stopped(site).includes(roles[order[2]].name);
+      if (!joins && (isTermKept || isOutvoted)) await followAdvice(site);
+      await checkServing(site, site.members);
+      await checkSameData(site, false);
+    });
+  });
+
+  it('serve again once the markers that 0.9.0 wrote are deleted', async () => {
+    const { site, leader, a, b } = await startLab(joins);
+    await revertAll(site, [a, b, leader], site.members);
+    await site.stop(a, b);
+    for (const { disk } of [a, b])
+      await setMarker({ disk: disk.contents.files, config: site.config }, 'wal-lost');
+    await site.until(5000);
+    await site.startInAnyOrder([a, b]);
+    await site.until(30_000);
+    expect(await read(site, leader)).toBeNull();
+
+    await site.stop(a, b);
+    for (const { disk } of [a, b]) await disk.lose('data/member/wal-lost');
+    await site.startInAnyOrder([a, b]);
+    await checkServing(site, site.members);
+    await checkSameData(site, false);
+  });
+});
+
 describe('a follower whose disk was rolled back', () => {
-  it.each([
-    ['responds', 300],
-    ['hangs', 1300],
-  ])('stops serving if the request for the member list %s', async (state, ms) => {
+  it('stops serving at once, and writes no marker', async () => {
     const { site } = await running();
     const follower = followerOf(site);
     const revert = await saveAndWrite(site, [follower]);
-    if (state === 'hangs') {
-      site.network.isSilent = true;
-      site.peerPorts.delete(leaderOf(site).peerUrl);
-    }
     revert();
     expect(site.accepts(follower)).toBe(true);
-    await site.until(ms);
+    await site.until(300);
     expect(site.accepts(follower)).toBe(false);
     expect(hasSaid(site, follower, 'more was acknowledged')).toBe(true);
-    expect(await files(follower)).toContain('wal-lost');
+    expect(await files(follower)).not.toContain('wal-lost');
   });
 
   it('catches up under a leader to which it has acknowledged nothing', async () => {
