@@ -310,11 +310,11 @@ export const limits = {
   tcpKeepaliveMs: 30_000,
   /** Maximum number of connections per listener that wait for the member to become ready. */
   connectionsWaitingMax: 10_000,
-  /** etcd: milliseconds that a TLS handshake may take. */
+  /** etcd: milliseconds that a TLS handshake may take. Its time in our queue does not count. */
   tlsHandshakeMsMax: 10_000,
   /**
-   * Maximum number of concurrent TLS handshakes, counted separately for clients, metrics and peers.
-   * A handshake that exceeds the limit aborts the oldest one.
+   * Maximum number of TLS handshakes that wait for their client, counted separately for clients,
+   * metrics and peers. A handshake that exceeds the limit aborts the oldest one.
    */
   tlsHandshakesMax: 2000,
   /** The kernel queues this many connections for a listener, or `net.core.somaxconn` if less. */

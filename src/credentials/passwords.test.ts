@@ -87,7 +87,7 @@ describe('the password hashing queue', () => {
     expect(await passwords.matches('p', await passwords.hash('p'))).toBe(true);
   });
 
-  it('drops cancelled work when full, and then runs the newest work first', async () => {
+  it('drops cancelled work when full, and keeps the order of the rest', async () => {
     const passwords = quick({ concurrency: 1, queuedMax: 2 });
     const caller = { cancelled: false };
     const done: string[] = [];
@@ -99,7 +99,7 @@ describe('the password hashing queue', () => {
     const later = work('new');
     await expect(abandoned).rejects.toBe(errors.contextCanceled);
     await Promise.all([...earlier, later]);
-    expect(done).toEqual(['running', 'new', 'old']);
+    expect(done).toEqual(['running', 'old', 'new']);
   });
 
   it('does not hash for a cancelled caller unless keepsWrites is set', async () => {

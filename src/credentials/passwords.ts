@@ -52,7 +52,7 @@ export class BcryptPasswords implements Passwords {
   readonly #cost: number;
   readonly #concurrency: number;
   readonly #queuedMax: number;
-  readonly #queue = new OverloadQueue<Waiting>('oldest first');
+  readonly #queue = new OverloadQueue<Waiting>();
   #running = 0;
   #closed = false;
 

@@ -496,15 +496,16 @@ describe('an invalid or incomplete handshake', () => {
 });
 
 /** Starts a server, and returns the time slices that it asks for, which the test must run. */
-async function serveByHand(): Promise<(() => void)[]> {
+async function serveByHand(given: Given = {}): Promise<(() => void)[]> {
   const turns: (() => void)[] = [];
   await serve({
+    ...given,
     fairQueue: { waitForHandshake: (work) => turns.push(work), afterPoll: (fn) => fn() },
   });
   return turns;
 }
 
-it('the TLS server queues complete ClientHellos, and handles the newest first', async () => {
+it('the TLS server queues complete ClientHellos, and handles them in order', async () => {
   const turns = await serveByHand();
   const hello = await helloOf();
   const early = plain(hello);
@@ -518,10 +519,10 @@ it('the TLS server queues complete ClientHellos, and handles the newest first', 
   await expect.poll(() => clients.filter((one) => one.bytesRead === hello.length).length).toBe(2);
   expect(late.bytesRead).toBe(0);
   turns[0]?.();
-  await answered;
-  expect(early.bytesRead).toBe(0);
-  turns[1]?.();
   await once(early, 'data');
+  expect(late.bytesRead).toBe(0);
+  turns[1]?.();
+  await answered;
   for (const socket of [early, late]) socket.destroy();
   await expect.poll(() => lines.length).toBe(2);
 });
@@ -588,14 +589,31 @@ it('the TLS server starts no handshake for clients that disconnected before they
 });
 
 describe('a connection whose ClientHello is queued', () => {
-  async function waiting() {
-    const turns = await serveByHand();
+  async function waiting(given: Given = {}) {
+    const turns = await serveByHand(given);
     const connected = once(server, 'connection');
     const client = plain(await helloOf());
     const [raw] = (await connected) as [Socket];
     await expect.poll(() => turns.length).toBe(1);
-    return { client, raw };
+    return { client, raw, turns };
   }
+
+  it('does not time out in the queue, but does if it is silent after the response', async () => {
+    const { client, raw, turns } = await waiting({ handshakeMsMax: 500 });
+    await closed(plain(''));
+    expect(raw.destroyed).toBe(false);
+    turns[0]?.();
+    await closed(client.resume());
+    expect(client.bytesRead).toBeGreaterThan(0);
+    expect(lines.at(-1)?.['error']).toMatch(/i\/o timeout$/);
+  });
+
+  it('counts towards the limit of handshakes only if it sends much more', async () => {
+    const { client, raw } = await waiting({ handshakesMax: 0 });
+    expect(raw.destroyed).toBe(false);
+    client.write(Buffer.alloc(4096));
+    expect(await rejection()).toMatchObject({ error: 'too many handshakes' });
+  });
 
   it('is released as soon as the client disconnects', async () => {
     const { client, raw } = await waiting();
@@ -636,6 +654,21 @@ it('the TLS server aborts the oldest handshake when too many are in progress', a
   expect(await rejection()).toMatchObject({ level: 'warn', error: 'too many handshakes' });
   // The aborted handshake has freed its slot.
   expect(await answer(authority.issue())).toBe('hello ');
+});
+
+it.each([
+  { sent: 'nothing', bytes: 0, aborted: 0 },
+  { sent: 'part of a ClientHello', bytes: 10, aborted: 19 },
+  { sent: 'a ClientHello', bytes: undefined, aborted: 19 },
+])('connections that fall silent after $sent lock no client out', async ({ bytes, aborted }) => {
+  await serve({ handshakesMax: 2, handshakeMsMax: 600_000 });
+  const head = (await helloOf()).subarray(0, bytes);
+  const silent = Array.from({ length: 20 }, () => plain(head));
+  await Promise.all(silent.map((socket) => once(socket, 'connect')));
+  expect(await answer(authority.issue())).toBe('hello ');
+  expect(lines.filter((line) => line['error'] === 'too many handshakes')).toHaveLength(aborted);
+  for (const socket of silent) socket.destroy();
+  await expect.poll(() => clients.every((one) => one.closed)).toBe(true);
 });
 
 describe('the TLS server', () => {

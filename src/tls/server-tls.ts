@@ -68,15 +68,17 @@ export class ServerTls {
   readonly #material: Material;
   readonly #revoked: FileBacked<ReadonlySet<string>> | null;
   readonly #requiresCertificate: boolean;
-  /** The handshakes in progress, oldest first. */
+  /**
+   * The handshakes that count towards the limit, oldest first. A connection that has sent nothing,
+   * or whose ClientHello is queued, holds little memory, and only the connection limit applies to it.
+   */
   readonly #inFlight = new Set<Handshake>();
   /**
-   * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
-   * to have timed out, whereas in FIFO order every client would time out.
+   * The ClientHellos that wait for a response.
    *
    * Invariant: the fair queue holds one time slice for this list while it is not empty.
    */
-  readonly #hellos = new OverloadQueue<PendingHello>('newest first');
+  readonly #hellos = new OverloadQueue<PendingHello>();
 
   /** Throws a `TlsError` if the settings or their files are invalid. */
   constructor(options: ServerTlsOptions) {
@@ -100,12 +102,9 @@ export class ServerTls {
     const handshake = new Handshake(raw, remoteName, {
       log: this.#options.log,
       endpoint: this.#options.endpoint,
-      onEnd: () => this.#inFlight.delete(handshake),
+      count: () => this.#count(handshake),
+      uncount: () => this.#inFlight.delete(handshake),
     });
-    this.#inFlight.add(handshake);
-    const [oldest] = this.#inFlight;
-    const atOnceMax = this.#options.handshakesMax ?? limits.tlsHandshakesMax;
-    if (this.#inFlight.size > atOnceMax) oldest?.refuse('too many handshakes');
     const { boundary, fairQueue, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
     const begin = (): void => this.#begin(handshake, protocols, onSecure);
     const enqueue = (): void => {
@@ -117,6 +116,13 @@ export class ServerTls {
     };
     // Wait for one I/O poll first, which reveals whether the client has already disconnected.
     handshake.awaitHello(handshakeMsMax, () => fairQueue.afterPoll(enqueue));
+  }
+
+  #count(handshake: Handshake): void {
+    this.#inFlight.add(handshake);
+    const [oldest] = this.#inFlight;
+    const atOnceMax = this.#options.handshakesMax ?? limits.tlsHandshakesMax;
+    if (this.#inFlight.size > atOnceMax) oldest?.refuse('too many handshakes');
   }
 
   /** Responds to one ClientHello, and queues a time slice for the next one. */
@@ -205,7 +211,9 @@ export class ServerTls {
 interface HandshakeOptions {
   readonly log: Log;
   readonly endpoint: 'client' | 'peer';
-  readonly onEnd: () => void;
+  /** These two start and stop counting the handshake towards the limit. Both are idempotent. */
+  readonly count: () => void;
+  readonly uncount: () => void;
 }
 
 interface HandshakeSettings {
@@ -216,6 +224,8 @@ interface HandshakeSettings {
 
 /** Go's size limit for a handshake message. A real ClientHello is far smaller. */
 const HELLO_BYTES_MAX = 65_536;
+/** A queued connection that has sent more than this counts towards the limit of handshakes. */
+const QUEUED_BYTES_MAX = 4096;
 
 /** One server handshake, from its first byte until it either succeeds or is refused. */
 class Handshake {
@@ -224,6 +234,8 @@ class Handshake {
   readonly #options: HandshakeOptions;
   #socket: TLSSocket | null = null;
   #endsMs = Number.POSITIVE_INFINITY;
+  /** The time that the client had left when its ClientHello was queued. */
+  #leftMs = 0;
   #isFinished = false;
   /** Stops reading, and pushes what was read back onto the socket for OpenSSL. */
   #unread: (() => void) | null = null;
@@ -245,31 +257,43 @@ class Handshake {
     const chunks: Buffer[] = [];
     let bytes = 0;
     let isComplete = false;
-    this.#endsMs = performance.now() + msMax;
     const local = `${raw.localAddress}:${raw.localPort}`.replace(/^::ffff:/, '');
     const late = (): void => this.refuse(`read tcp ${local}->${this.#remoteName}: i/o timeout`);
     const onData = (chunk: Buffer): void => {
       chunks.push(chunk);
       bytes += chunk.length;
-      if (isComplete) {
-        if (bytes > HELLO_BYTES_MAX) raw.pause();
-        return;
+      if (!isComplete && hello.add(chunk)) {
+        isComplete = true;
+        this.#stopClock();
+        onHello();
       }
-      isComplete = hello.add(chunk);
-      if (isComplete) onHello();
-      else if (bytes > HELLO_BYTES_MAX) this.refuse(tooLong(bytes));
+      if (isComplete && bytes <= QUEUED_BYTES_MAX) this.#options.uncount();
+      else this.#options.count();
+      if (bytes <= HELLO_BYTES_MAX) return;
+      if (isComplete) raw.pause();
+      else this.refuse(tooLong(bytes));
     };
     this.#unread = () => {
       raw.off('data', onData);
       raw.pause();
       raw.unshift(Buffer.concat(chunks.splice(0)));
     };
-    raw.setTimeout(msMax);
+    this.#startClock(msMax);
     raw.on('timeout', late);
     raw.on('close', () => this.refuse('EOF'));
-    raw.on('data', this.#keepDeadline);
     raw.on('data', onData);
     raw.resume();
+  }
+
+  #startClock(leftMs: number): void {
+    this.#endsMs = performance.now() + leftMs;
+    this.#keepDeadline();
+    this.#raw.on('data', this.#keepDeadline);
+  }
+
+  #stopClock(): void {
+    this.#leftMs = this.#endsMs - performance.now();
+    this.#raw.off('data', this.#keepDeadline).setTimeout(0);
   }
 
   /**
@@ -282,6 +306,8 @@ class Handshake {
 
   begin({ secureContext, requiresCertificate, protocols }: HandshakeSettings): void {
     this.#unread?.();
+    this.#startClock(this.#leftMs);
+    this.#options.count();
     const socket = acceptTls(this.#raw, {
       secureContext,
       requestCert: requiresCertificate,
@@ -308,7 +334,7 @@ class Handshake {
   succeed(): boolean {
     if (this.#isFinished) return false;
     this.#end();
-    this.#raw.off('data', this.#keepDeadline).setTimeout(0);
+    this.#stopClock();
     return true;
   }
 
@@ -332,7 +358,7 @@ class Handshake {
 
   #end(): void {
     this.#isFinished = true;
-    this.#options.onEnd();
+    this.#options.uncount();
   }
 }
 

@@ -1,14 +1,21 @@
 /**
- * A queue of costly work for clients that may give up and retry. Work whose client has left is
- * dropped. That alone does not end an overload: the oldest client is then always about to leave, and
- * its response comes too late. So while clients are leaving, the newest is served first.
+ * A queue of costly work for clients that may give up and retry. It serves them in arrival order,
+ * and drops work whose client has left. That alone does not end an overload: the oldest client is
+ * then always about to leave, and its response comes too late. So while the queue is longer than
+ * its oldest clients are willing to wait, the newest is served first. Time is counted in turns,
+ * each of which serves one client.
  *
- * Invariant: the oldest client gets at least one turn in `OLDEST_EVERY`, so none waits for ever.
+ * Invariant: no client is served later than in a plain FIFO queue that drops nothing. The newest
+ * clients get only the turns that were saved by dropping others.
+ *
+ * Invariant: the oldest client gets at least one turn in `OLDEST_EVERY`.
  */
 
 const OLDEST_EVERY = 8;
-/** An overload is over once this many clients have been served without any client giving up. */
-const OVERLOAD_TURNS = 16;
+/** Each client that gives up because of an overload reverses the order for this many turns. */
+const TURNS_PER_TIMEOUT = 3;
+/** In a short queue, one such client reverses the order for at most this share of its length. */
+const REVERSED_SHARE_MAX = 1 / 3;
 
 export interface QueuedClient {
   hasLeft(): boolean;
@@ -16,53 +23,67 @@ export interface QueuedClient {
   onDropped?(): void;
 }
 
+interface Entry<T> {
+  readonly client: T;
+  readonly arrivalTurn: number;
+  /** The turn in which a plain FIFO queue would serve the client. */
+  readonly dueTurn: number;
+}
+
 export class OverloadQueue<T extends QueuedClient> {
-  readonly #usualOrder: 'oldest first' | 'newest first';
-  /** The clients are in the order of their arrival. The queue's owner limits their number. */
-  #clients: T[] = [];
+  /** The entries are in the order of their arrival. The queue's owner limits their number. */
+  #entries: Entry<T>[] = [];
+  #turn = 0;
+  #lastDueTurn = 0;
   #overloadTurnsLeft = 0;
   #turnsSinceOldest = 0;
 
-  /** `usualOrder` is the order in which clients are served when there is no overload. */
-  constructor(usualOrder: 'oldest first' | 'newest first') {
-    this.#usualOrder = usualOrder;
-  }
-
   get length(): number {
-    return this.#clients.length;
+    return this.#entries.length;
   }
 
   add(client: T): void {
-    this.#clients.push(client);
+    if (this.#entries.length === 0) {
+      this.#lastDueTurn = this.#turn;
+      this.#overloadTurnsLeft = 0;
+    }
+    this.#entries.push({ client, arrivalTurn: this.#turn, dueTurn: ++this.#lastDueTurn });
   }
 
   /** Removes and returns the client to serve next, if any still waits. */
   take(): T | undefined {
     this.dropAbandoned();
-    if (this.#clients.length <= 1) {
-      this.#overloadTurnsLeft = 0;
-      return this.#takeOldest();
+    const [oldest] = this.#entries;
+    if (oldest === undefined) return undefined;
+    this.#turn++;
+    if (this.#overloadTurnsLeft > 0 && oldest.dueTurn > this.#turn) {
+      this.#overloadTurnsLeft--;
+      if (++this.#turnsSinceOldest < OLDEST_EVERY) return this.#entries.pop()?.client;
     }
-    if (this.#overloadTurnsLeft > 0) this.#overloadTurnsLeft--;
-    else if (this.#usualOrder === 'oldest first') return this.#takeOldest();
-    return ++this.#turnsSinceOldest < OLDEST_EVERY ? this.#clients.pop() : this.#takeOldest();
+    this.#turnsSinceOldest = 0;
+    return this.#entries.shift()?.client;
   }
 
   takeAll(): T[] {
-    return this.#clients.splice(0);
+    return this.#entries.splice(0).map(({ client }) => client);
   }
 
   dropAbandoned(): void {
-    this.#clients = this.#clients.filter((client) => {
-      if (!client.hasLeft()) return true;
-      this.#overloadTurnsLeft = OVERLOAD_TURNS;
-      client.onDropped?.();
-      return false;
-    });
-  }
-
-  #takeOldest(): T | undefined {
-    this.#turnsSinceOldest = 0;
-    return this.#clients.shift();
+    const { length } = this.#entries;
+    const turns = Math.min(TURNS_PER_TIMEOUT, Math.floor(length * REVERSED_SHARE_MAX));
+    const waiting: Entry<T>[] = [];
+    for (const entry of this.#entries) {
+      if (!entry.client.hasLeft()) {
+        waiting.push(entry);
+        continue;
+      }
+      // A client that leaves before an older one is only impatient. One that has waited longer than
+      // the whole queue takes was starved by the reversed order, and must not prolong it.
+      if (waiting.length === 0 && this.#turn - entry.arrivalTurn <= length) {
+        this.#overloadTurnsLeft = Math.min(length, this.#overloadTurnsLeft + turns);
+      }
+      entry.client.onDropped?.();
+    }
+    this.#entries = waiting;
   }
 }
