@@ -82,7 +82,8 @@ async function passwordQueue(): Promise<Queue> {
       return running.id;
     },
     async idle() {
-      await this.serve();
+      running.finish('');
+      await new Promise(setImmediate);
       void passwords.hash('-1');
     },
   };
