@@ -686,6 +686,46 @@ test('a follower queues a limited number of responses while its disk hangs', () 
   expect(sent.at(-1)).toMatchObject({ index: 4 + 2 * AFTER_PERSIST_MAX });
 });
 
+describe.each([
+  { half: 'incoming', first: FOUR, second: THREE },
+  { half: 'outgoing', first: THREE, second: FOUR },
+])('a majority of only the $half voters of a joint configuration', ({ first, second }) => {
+  const config = { voters: [ONE, TWO, FOUR], votersOutgoing: [ONE, TWO, THREE] };
+  const contextOf = (sent: Message[]) =>
+    sent.find((message) => message.type === 'heartbeat')?.context;
+
+  test("does not confirm the leader's read", () => {
+    const raft = leader({ config });
+    raft.requestRead(Buffer.from('read'));
+    const echoed = contextOf(drain(raft));
+    hear(raft, 'heartbeat-resp', { from: first, context: echoed });
+    expect(raft.takeReady().reads).toHaveLength(0);
+    hear(raft, 'heartbeat-resp', { from: second, context: echoed });
+    expect(raft.takeReady().reads).toHaveLength(1);
+  });
+
+  test("does not confirm a follower's read", () => {
+    const raft = leader({ config });
+    const response = expect.objectContaining({ type: 'read-index-resp', to: first });
+    raft.step({ type: 'read-index', from: first, to: ONE, context: Buffer.from('read') });
+    const sent = drain(raft);
+    expect(sent).not.toContainEqual(response);
+    for (const from of [first, second])
+      hear(raft, 'heartbeat-resp', { from, context: contextOf(sent) });
+    expect(drain(raft)).toContainEqual(response);
+  });
+
+  test('does not confirm a heartbeat timestamp', () => {
+    const raft = leader({ config });
+    raft.tick(1, 100);
+    const echoed = contextOf(drain(raft));
+    hear(raft, 'heartbeat-resp', { from: first, context: echoed });
+    expect(raft.quorumStamp).toBe(Number.NEGATIVE_INFINITY);
+    hear(raft, 'heartbeat-resp', { from: second, context: echoed });
+    expect(raft.quorumStamp).toBe(100);
+  });
+});
+
 describe('heartbeat timestamps', () => {
   const heartbeatOf = (raft: Raft) => drain(raft).find((message) => message.type === 'heartbeat');
 
