@@ -27,6 +27,8 @@ const ID_TYPES = new Map([
   ['memberID', 'MemberId'],
   ['member_ID', 'MemberId'],
   ['targetID', 'MemberId'],
+  ['voter_id', 'MemberId'],
+  ['learner_id', 'MemberId'],
   ['leader', 'MemberId'],
   ['lease', 'LeaseId'],
 ]);

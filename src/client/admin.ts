@@ -8,6 +8,7 @@ import { hexId, type MemberId } from '../base/types.ts';
 import { Type } from '../codec/gen/authpb.ts';
 import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/etcdserverpb.ts';
 import { keyTextOf, rangeOf, type Target } from './kv/pairs.ts';
+import { replaceAtLeader } from './member-replace.ts';
 import { CALL_OPTIONS, oneOf, warnOfUnknown } from './options.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
 import type { CallOptions, Connection } from './transport/connection.ts';
@@ -219,10 +220,12 @@ interface ClusterMember {
  * hexadecimal strings, as etcd prints them. Any other ID causes a `TypeError`.
  */
 export class Cluster {
+  readonly #connection: Connection;
   readonly #call: Call;
 
   /** @internal */
   constructor(connection: Connection) {
+    this.#connection = connection;
     this.#call = callOn(connection);
   }
 
@@ -278,6 +281,19 @@ export class Cluster {
    */
   async promote(id: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
+  }
+
+  /**
+   * Promotes a learner and removes a voter in one change, after which the voter exits. The client
+   * finds the leader, if necessary at its advertised URLs. Repeating the call is safe.
+   *
+   * @throws a `ClientError` that names the cause, unless all members respond and run etcd-node, and
+   * the learner has caught up.
+   */
+  async replace(voterId: string, learnerId: string, options?: CallOptions): Promise<void> {
+    warnOfUnknown('MemberReplace', options, CALL_OPTIONS);
+    const request = { voterId: idOf(voterId), learnerId: idOf(learnerId) };
+    await replaceAtLeader(this.#connection, request, options);
   }
 }
 

@@ -337,8 +337,8 @@ function formatMember({ id, peerUrls, isLearner }: LoggedMember): string {
 // Joint changes: several members are changed at once by Raft's joint consensus, so that the cluster
 // never runs with an intermediate set of voters, as it would in a series of single changes. etcd
 // has no such request, and crashes when it applies the log entry. Every member must therefore
-// report that it supports joint changes before one is proposed. A member that joins later, while
-// the entry is still in the Raft log, must support them too.
+// report that it supports joint changes before one is proposed. A Go member that joins later gets a
+// snapshot in place of the entry (`replica/snapshot/snapshot-dispatcher.ts`).
 
 /**
  * One addition, removal or promotion within a joint change. A change that includes a promotion must

@@ -39,6 +39,7 @@ import { createGrpcHealth, Serving } from '../server/services/grpc-health.ts';
 import { createKv, type Kv } from '../server/services/kv.ts';
 import { createLease, type LeasePeers, type LeaseService } from '../server/services/lease.ts';
 import { createMaintenance, type Maintenance } from '../server/services/maintenance.ts';
+import { createMembership } from '../server/services/membership.ts';
 import { createUsage } from '../server/services/usage.ts';
 import { createWatch, WATCH, type WatchService } from '../server/services/watch.ts';
 import type { Observation } from './observation/observation.ts';
@@ -115,6 +116,8 @@ export function createServices(options: ServiceOptions): MemberServices {
     followsNewLeader,
   });
   const changes = new MemberChanges({ replica, strict: config.strictReconfigCheck, clock, log });
+  const changeMembers = createJointChanges({ replica, changes, peers, requestTimeoutMs, log });
+  const replacing = { replica, clock, peers, changes, changeMembers, leaderTransfer };
   const checkpointsEnabled = gateEnabled(config.featureGates, 'LeaseCheckpoint');
   const checkpoints = new LeaseCheckpoints({ replica });
   const primary = createPrimaryLeases({
@@ -160,11 +163,12 @@ export function createServices(options: ServiceOptions): MemberServices {
       ...methodsOf(rows.Lock, createLock(concurrency), access, yieldToLoop),
       ...methodsOf(rows.Election, election, access, yieldToLoop),
       ...methodsOf(rows.Usage, createUsage(serviceDeps), access, yieldToLoop),
+      ...methodsOf(rows.Membership, createMembership(serviceDeps, replacing), access, yieldToLoop),
       ...methodsOf(rows.Health, createGrpcHealth(serving), access, yieldToLoop),
     ],
     leaderTransfer,
     peerApi: createPeerApi({ replica, access, cluster, primary, maintenance }),
-    changeMembers: createJointChanges({ replica, changes, peers, requestTimeoutMs, log }),
+    changeMembers,
     nameOf: (caller) => access.nameOf(caller),
     backgroundTasks: {
       responses: () => responses.tick(),

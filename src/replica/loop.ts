@@ -61,8 +61,6 @@ interface LoopParts {
   readonly fail: (error: unknown) => void;
 }
 
-const isSnap = (message: Message): message is SnapMessage => message.type === 'snap';
-
 export class Loop {
   readonly #options: ReplicaOptions;
   readonly #parts: LoopParts;
@@ -400,9 +398,7 @@ export class Loop {
 
   #send(messages: readonly Message[]): void {
     const { peers } = this.#parts;
-    if (!messages.some(isSnap)) return peers.send(messages);
-    for (const message of messages.filter(isSnap)) this.#dispatcher.sendToFollower(message);
-    peers.send(messages.filter((message) => !isSnap(message)));
+    peers.send(messages.filter((message) => !this.#dispatcher.intercept(message)));
   }
 
   /**

@@ -112,6 +112,7 @@ export const EXAMPLES: Readonly<Record<string, Make>> = {
   'etcdctl member update': v3('ID --peer-urls=http://127.0.0.1:2', LEARNER),
   // The learner never starts.
   'etcdctl member promote': after('etcdctl', [LEARNER], { args: 'ID', exitCode: 1 }),
+  'etcdctl member replace': after('etcdctl', [LEARNER], { args: 'default ID', exitCode: 1 }),
   'etcdctl snapshot save': v3('snapshot.db'),
   'etcdctl snapshot restore': snapshot('--data-dir=restored'),
   'etcdctl snapshot status': snapshot(),

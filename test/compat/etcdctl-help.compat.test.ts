@@ -11,7 +11,7 @@ const { ctls } = await findBinaries();
 const theirs = ctls.find(({ version }) => version.startsWith('3.7.'));
 
 /** Difference C6 of docs/compat.md. */
-const OWN_COMMANDS = /^Additional etcd-node commands\n( {2}.*\n)+\n/m;
+const OWN_COMMANDS = /^Additional etcd-node commands\n( {2}.*\n)+\n|^ {2}replace .*\n/m;
 
 async function ours(args: readonly string[]): Promise<string> {
   const { code, stdout, stderr } = await runCommand(etcdctl, args);
@@ -24,7 +24,9 @@ function expected(args: readonly string[]): string {
 }
 
 function paths(command: Command, above: readonly string[] = []): readonly (readonly string[])[] {
-  const commands = (command.commands ?? []).filter(({ isExtra }) => isExtra !== true);
+  const commands = (command.commands ?? []).filter(
+    (one) => one.isExtra !== true && nameOf(one) !== 'replace',
+  );
   return [above, ...commands.flatMap((one) => paths(one, [...above, nameOf(one)]))];
 }
 

@@ -76,6 +76,7 @@ const OTHERS = Object.entries({
   Lease: 'LeaseGrant LeaseRevoke LeaseKeepAlive',
   Lock: 'Unlock',
   Cluster: 'MemberAdd MemberRemove MemberUpdate MemberList MemberPromote',
+  Membership: 'MemberReplace',
   Maintenance: 'Alarm Status Defragment Hash HashKV Snapshot MoveLeader Downgrade',
   Auth: `AuthEnable AuthDisable AuthStatus Authenticate
     UserAdd UserGet UserList UserDelete UserChangePassword UserGrantRole UserRevokeRole

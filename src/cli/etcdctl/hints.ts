@@ -44,6 +44,9 @@ export function hintFor(error: ClientError): string | undefined {
   const { code, text, isUnsent, method } = error;
   const hasTimedOut = code === 'DEADLINE_EXCEEDED' || error.is(errors.timeout);
   if (method === AUTHENTICATE && hasTimedOut) return NO_LOGIN;
+  if (method === 'Membership/MemberReplace' && error.is(errors.notLeader)) {
+    return 'The leader was not reached at its advertised client URLs. Add it to --endpoints.';
+  }
   const known = BY_ERROR.find(([each]) => error.is(each));
   if (known !== undefined) return known[1];
   if (isUnsent && (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED')) {

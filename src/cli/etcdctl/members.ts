@@ -1,6 +1,7 @@
 /** The `member` and `move-leader` commands. */
 
 import { hexId, type MemberId } from '../../base/types.ts';
+import { replaceAtLeader } from '../../client/member-replace.ts';
 import type { Member, MemberListResponse, ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import { goQuote, ValueError } from '../../config/go-text.ts';
 import { checkUrl } from '../../config/url.ts';
@@ -11,7 +12,7 @@ import { withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
 import { isSerializable } from './keys.ts';
 import { hexOf } from './numbers.ts';
-import { headerFields, isHex, message, show, spacedHex } from './output.ts';
+import { type Formatters, headerFields, isHex, message, show, spacedHex } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -155,19 +156,64 @@ const listCommand: Command = {
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
       const response = await cluster.client().rpc.memberList({ linearizable });
-      const table = memberTable(response);
+      show(call, listFormats(response, isHex(call)));
+    });
+  },
+};
+
+const replaceCommand: Command = {
+  use: 'replace <voter> <learner>',
+  needsFullName: true,
+  short: 'Replaces a voting member with a learner in one change',
+  long:
+    'Promotes a learner and removes a voting member in one change. Each is given by its ID or name.\n' +
+    'All members must respond and run etcd-node, and the learner must have caught up.\n',
+  run(given) {
+    const [voter, learner, ...more] = given.args;
+    if (!voter || !learner || more.length > 0)
+      throw badArgs('member replace needs a voter and a learner, each as an ID or a name');
+    return withCluster(given, async (cluster) => {
+      const { call } = cluster;
+      const connection = cluster.connection();
+      const { members } = await cluster.clientOf(connection).rpc.memberList({ linearizable: true });
+      const voterId = resolve(members, voter, 'voter');
+      const learnerId = resolve(members, learner, 'learner');
+      const response = await replaceAtLeader(connection, { voterId, learnerId });
+      const ids = `${spacedHex(voterId)} replaced by ${spacedHex(learnerId)}`;
       show(call, {
-        ...message('MemberList', response, isHex(call)),
-        simple: () => table.rows.map((row) => `${row.join(', ')}\n`),
-        fields: () => [
-          headerFields(response.header, isHex(call)),
-          ...response.members.map((member) => memberFields(member, isHex(call))),
-        ],
-        table: () => table,
+        ...listFormats(response, isHex(call)),
+        simple: () => [`Member ${ids} in cluster ${clusterOf(response.header)}\n`],
       });
     });
   },
 };
+
+/** Resolves a name or an ID. The role decides if a learner has the name of its predecessor. */
+function resolve(members: readonly Member[], word: string, role: 'voter' | 'learner'): MemberId {
+  const named = members.filter(({ name }) => name === word);
+  const fitting = named.filter(({ isLearner }) => isLearner === (role === 'learner'));
+  if (fitting.length > 1) throw badArgs(`several ${role}s are named ${goQuote(word)}; give the ID`);
+  const id = (fitting[0] ?? named[0])?.id ?? hexOf(word);
+  if (typeof id !== 'string') return id as MemberId;
+  const cause = role === 'voter' ? 'have been replaced already' : 'not have started yet';
+  throw new CommandError(
+    Exit.ERROR,
+    `no member is named ${goQuote(word)}; it may ${cause}, so see member list`,
+  );
+}
+
+function listFormats(response: MemberListResponse, hex: boolean): Formatters {
+  const table = memberTable(response);
+  return {
+    ...message('MemberList', response, hex),
+    simple: () => table.rows.map((row) => `${row.join(', ')}\n`),
+    fields: () => [
+      headerFields(response.header, hex),
+      ...response.members.map((member) => memberFields(member, hex)),
+    ],
+    table: () => table,
+  };
+}
 
 function memberTable({ members }: MemberListResponse): Table {
   return {
@@ -198,7 +244,7 @@ export const memberCommand: Command = {
   short: 'Membership related commands. Use `etcdctl member --help` to see subcommands',
   long: 'Membership related commands',
   group: MAINTENANCE,
-  commands: [addCommand, removeCommand, updateCommand, listCommand, promoteCommand],
+  commands: [addCommand, removeCommand, updateCommand, listCommand, promoteCommand, replaceCommand],
 };
 
 export const moveLeaderCommand: Command = {

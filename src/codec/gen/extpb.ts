@@ -1,8 +1,43 @@
 // Generated from proto/ by scripts/gen-codec.mjs; do not edit.
 
-import { type Key } from '../../base/types.ts';
+import { type Key, type MemberId } from '../../base/types.ts';
 import type { Reader, Writer } from '../wire.ts';
 import { type ResponseHeader, decodeResponseHeader, encodeResponseHeader } from './etcdserverpb.ts';
+
+export interface MemberReplaceRequest {
+  readonly voterId: MemberId;
+  readonly learnerId: MemberId;
+}
+
+export function decodeMemberReplaceRequest(r: Reader): MemberReplaceRequest {
+  let voterId = 0n as MemberId;
+  let learnerId = 0n as MemberId;
+  while (!r.done) {
+    const tag = r.tag();
+    switch (tag) {
+      case 8:
+        voterId = r.uint64Exact() as MemberId;
+        break;
+      case 16:
+        learnerId = r.uint64Exact() as MemberId;
+        break;
+      default:
+        r.discard(tag);
+    }
+  }
+  return { voterId, learnerId };
+}
+
+export function encodeMemberReplaceRequest(w: Writer, m: MemberReplaceRequest): void {
+  if (m.voterId !== 0n) {
+    w.uint32(8);
+    w.int64Exact(m.voterId);
+  }
+  if (m.learnerId !== 0n) {
+    w.uint32(16);
+    w.int64Exact(m.learnerId);
+  }
+}
 
 export interface KeySizesRequest {
   readonly key: Key;

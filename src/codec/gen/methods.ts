@@ -613,6 +613,23 @@ export const Auth = {
   },
 } as const satisfies ServiceSchema;
 
+export const Membership = {
+  MemberReplace: {
+    service: "extpb.Membership",
+    name: "MemberReplace",
+    path: "/extpb.Membership/MemberReplace",
+    kind: "unary",
+    post: ["/v3/ext/member/replace"],
+    callers: "ROOT",
+    checksAccess: false,
+    learner: "NEVER",
+    work: "",
+    repeatable: false,
+    request: { type: 'extpb.MemberReplaceRequest', encode: extpb.encodeMemberReplaceRequest, decode: extpb.decodeMemberReplaceRequest },
+    response: { type: 'etcdserverpb.MemberListResponse', encode: etcdserverpb.encodeMemberListResponse, decode: etcdserverpb.decodeMemberListResponse },
+  },
+} as const satisfies ServiceSchema;
+
 export const Usage = {
   KeySizes: {
     service: "extpb.Usage",
@@ -786,6 +803,7 @@ export const methodSchemas: readonly MethodSchema[] = [
   ...Object.values(Cluster),
   ...Object.values(Maintenance),
   ...Object.values(Auth),
+  ...Object.values(Membership),
   ...Object.values(Usage),
   ...Object.values(Health),
   ...Object.values(Election),

@@ -496,6 +496,10 @@ export const messageSchemas: { readonly [name: string]: MessageSchema } = {
   'etcdserverpb.RangeStreamResponse': [
     {"number":1,"name":"range_response","json":"rangeResponse","kind":"message","type":"etcdserverpb.RangeResponse","repeated":false,"oneof":"","audited":false},
   ],
+  'extpb.MemberReplaceRequest': [
+    {"number":1,"name":"voter_id","json":"voterId","kind":"uint64","type":"","repeated":false,"oneof":"","audited":true},
+    {"number":2,"name":"learner_id","json":"learnerId","kind":"uint64","type":"","repeated":false,"oneof":"","audited":true},
+  ],
   'extpb.KeySizesRequest': [
     {"number":1,"name":"key","json":"key","kind":"bytes","type":"","repeated":false,"oneof":"","audited":true},
     {"number":2,"name":"range_end","json":"rangeEnd","kind":"bytes","type":"","repeated":false,"oneof":"","audited":true},

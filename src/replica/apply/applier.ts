@@ -13,7 +13,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { EtcdError, errors } from '../../base/errors.ts';
+import { EtcdError, errors, expectEtcdError } from '../../base/errors.ts';
 import type { Steps } from '../../base/steps.ts';
 import { AlarmType } from '../../codec/gen/etcdserverpb.ts';
 import type { Entry } from '../../raft/messages.ts';
@@ -32,7 +32,7 @@ import type { Applied } from './state-machine.ts';
 
 export interface ApplierParts {
   readonly raft: Raft;
-  readonly durability: Pick<Durability, 'state' | 'advance'>;
+  readonly durability: Pick<Durability, 'state' | 'advance' | 'flush'>;
   readonly pending: Pick<PendingRequests, 'proposals' | 'reads' | 'releaseApplied'>;
   readonly snapshots: Pick<Snapshots, 'trimLog' | 'installed'>;
   readonly compaction: Pick<CompactionRunner, 'start'>;
@@ -116,6 +116,7 @@ export class Applier {
     raft.applied(durability.state.appliedIndex);
     snapshots.trimLog(raft);
     campaignIfSingleVoter(raft);
+    if (entries[done - 1]?.type === 'conf-change-v2') this.#succeedReplacedLeader();
     this.startCompaction();
     pending.releaseApplied(turnMs);
   }
@@ -143,6 +144,15 @@ export class Applier {
     this.#parts.compaction.start(this.#parts.durability.state.store);
   }
 
+  /** A sole voter cannot hand over before it is replaced, so its successor campaigns at once. */
+  #succeedReplacedLeader(): void {
+    const { raft, durability } = this.#parts;
+    const { members, leaving } = durability.state;
+    const { lead, isSingleVoter } = raft;
+    if (isSingleVoter && lead !== null && members.isRemoved(lead) && !leaving.has(lead))
+      raft.campaign();
+  }
+
   #entryApplied(entry: Entry, applied: Applied, nowMs: number): void {
     const { observer } = this.#options;
     const { raft, durability, pending, peerList, leases, walGuard } = this.#parts;
@@ -163,7 +173,13 @@ export class Applier {
       observer.requestCompleted(applied.kind, (nowMs - proposedMs) / 1000);
       walGuard.ownProposalApplied();
     }
-    this.#settleProposal(applied.requestId, applied.result);
+    const { requestId, result, confChange } = applied;
+    const isRemoval =
+      confChange !== null && 'type' in confChange && confChange.type === 'remove-node';
+    if (!isRemoval) return this.#settleProposal(requestId, result);
+    // Safety: the commit index reaches the WAL only later. A member that forgot the removal in a
+    // crash could need the vote of the removed member, so each flushes now, and before it responds.
+    durability.flush().then(() => this.#settleProposal(requestId, result), expectEtcdError);
   }
 
   /** Gives the result of an entry to the caller that proposed it, if one waits on this member. */

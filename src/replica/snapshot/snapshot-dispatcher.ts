@@ -6,6 +6,7 @@
 
 import { EMPTY_BYTES, type Index, type MemberId } from '../../base/types.ts';
 import { AlarmType } from '../../codec/gen/etcdserverpb.ts';
+import type { Message } from '../../raft/messages.ts';
 import type { Peers, SnapMessage } from '../../raft/peers.ts';
 import type { Raft } from '../../raft/raft.ts';
 import type { Durability } from '../durability.ts';
@@ -13,8 +14,11 @@ import type { Snapshots } from './snapshot.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 
 interface DispatcherParts {
-  readonly raft: Pick<Raft, 'id' | 'state' | 'snapshotSent' | 'propose'>;
-  readonly peers: Pick<Peers, 'activeSinceMs'>;
+  readonly raft: Pick<
+    Raft,
+    'id' | 'state' | 'snapshotSent' | 'propose' | 'appliedIndex' | 'compactLog'
+  >;
+  readonly peers: Pick<Peers, 'activeSinceMs' | 'checksProposalTerms'>;
   readonly durability: Pick<Durability, 'state'>;
   readonly snapshots: Pick<Snapshots, 'send'>;
   readonly fail: (error: unknown) => void;
@@ -38,8 +42,29 @@ export class SnapshotDispatcher {
     this.#loop = loop;
   }
 
+  /** Returns whether an outgoing message leads to a snapshot, and must not be sent itself. */
+  intercept(message: Message): boolean {
+    if (message.type === 'app') return this.#hideJointChange(message);
+    if (message.type === 'snap') this.#sendToFollower(message);
+    return message.type === 'snap';
+  }
+
+  /**
+   * Go's etcd crashes on the entries of a joint change. All members supported them when they were
+   * proposed, but one may have joined or been migrated since. So unless the receiver's stream shows
+   * that it runs etcd-node, the log is compacted, and Raft's next attempt is a snapshot.
+   */
+  #hideJointChange({ to, entries }: Extract<Message, { type: 'app' }>): boolean {
+    const { raft, peers } = this.#parts;
+    const joint = entries.find(({ type }) => type === 'conf-change-v2');
+    if (joint === undefined || joint.index > raft.appliedIndex) return false;
+    if (peers.checksProposalTerms(to)) return false;
+    raft.compactLog(joint.index);
+    return true;
+  }
+
   /** Sends the snapshot that Raft has asked for with `message`, and reports the result to Raft. */
-  sendToFollower(message: SnapMessage): void {
+  #sendToFollower(message: SnapMessage): void {
     const { raft, snapshots, fail } = this.#parts;
     const report = (isSent: boolean): void => {
       raft.snapshotSent(message.to, isSent);

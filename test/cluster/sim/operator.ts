@@ -153,7 +153,8 @@ export class Operator {
 
   /**
    * Keeps at least two voters. As in etcd, if one of two is removed and the other crashes before it
-   * persists that commit, it waits forever for the removed member's vote. `members` may not reflect
+   * persists that commit, it waits forever for the removed member's vote. An acknowledged removal
+   * is tested in `member-replace.medium.test.ts`. `members` may not reflect
    * earlier removals yet, hence `#leaving`.
    */
   #mayLeave(voter: Member, members: readonly Member[]): boolean {

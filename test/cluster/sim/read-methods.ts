@@ -62,7 +62,7 @@ function leaderOf([first]: readonly LeaderResponse[]): Found {
 }
 
 /** Returns all responses. Observe never ends, so it is cancelled after its first. */
-async function call<Req, Res>(
+export async function call<Req, Res>(
   { served }: Running,
   { path, encode, decode }: Method<Req, Res>,
   request: Partial<Req>,

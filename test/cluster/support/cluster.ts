@@ -132,6 +132,12 @@ export class Cluster extends ProcessCluster<Member> {
     this.#learners.delete(member);
   }
 
+  /** Records the result of `etcdctl member replace`. */
+  noteReplaced(old: Member, learner: Member): void {
+    this.members.splice(this.members.indexOf(old), 1);
+    this.#learners.delete(learner);
+  }
+
   async moveLeader(to: Member): Promise<void> {
     const leader = await this.leader();
     if (leader === to) return;
