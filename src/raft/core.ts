@@ -94,8 +94,6 @@ interface Outbox {
    * and each write clears it, so such writes happen at most once per tick, not after every commit.
    */
   commitDue: boolean;
-  /** Whether the caller has asked for a synced WAL write (`Raft.persistCommit`). */
-  syncDue: boolean;
 }
 
 /**

@@ -421,11 +421,6 @@ export class Raft {
     this.#core.log.trim(entriesMax, bytesMax);
   }
 
-  /** Asks for the commit index to be synced to the WAL now, instead of with the next entry. */
-  persistCommit(): void {
-    this.#core.outbox.syncDue = true;
-  }
-
   hasReady(): boolean {
     return hasReady(this.#core, this.#reported);
   }
@@ -479,7 +474,6 @@ function createCore(options: RaftOptions): Core {
       appendsDue: false,
       readsDue: false,
       commitDue: false,
-      syncDue: false,
     },
     durability: { inFlight: null, inFlightTicks: 0, durable: { term, vote, commit } },
     term,

@@ -93,14 +93,13 @@ function nextPersist(core: Core): Persist | null {
   const { durable } = durability;
   const termOrVoteChanged = durable.term !== core.term || durable.vote !== core.vote;
   const commitChanged = durable.commit !== log.commit;
-  const mustSync = termOrVoteChanged || log.hasUnpersisted || outbox.syncDue;
+  const mustSync = termOrVoteChanged || log.hasUnpersisted;
   if (!mustSync && !(commitChanged && outbox.commitDue)) return null;
   const { snapshot, entries } = log.takeUnstable();
   const hardState: HardState = { term: core.term, vote: core.vote, commit: log.commit };
   const thenSend = outbox.afterPersist;
   outbox.afterPersist = [];
   outbox.commitDue = false;
-  outbox.syncDue = false;
   durability.inFlight = hardState;
   durability.inFlightTicks = 0;
   return {
@@ -137,7 +136,6 @@ export function hasReady(core: Core, reported: Role | null): boolean {
   const { durable } = durability;
   return (
     outbox.afterPersist.length > 0 ||
-    outbox.syncDue ||
     log.hasUnpersisted ||
     durable.term !== core.term ||
     durable.vote !== core.vote ||

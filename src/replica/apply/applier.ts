@@ -177,10 +177,8 @@ export class Applier {
     const isRemoval =
       confChange !== null && 'type' in confChange && confChange.type === 'remove-node';
     if (!isRemoval) return this.#settleProposal(requestId, result);
-    // Safety: a member that forgot the removal in a crash could need the vote of the removed member.
-    // This member responds only after its flush. Another may respond sooner, so the commit index
-    // also goes to the WAL at once.
-    raft.persistCommit();
+    // Safety: the commit index reaches the WAL only later. A member that forgot the removal in a
+    // crash could need the vote of the removed member, so each flushes now, and before it responds.
     durability.flush().then(() => this.#settleProposal(requestId, result), expectEtcdError);
   }
 

@@ -1,6 +1,7 @@
 /** The Cluster service: lists and changes the membership. */
 
 import { EtcdError, errors } from '../../base/errors.ts';
+import { pause, workClock } from '../../base/ports.ts';
 import type { MemberId } from '../../base/types.ts';
 import type { CallLeader } from '../../cluster/leader-calls.ts';
 import { type MemberChanges, normalUrls } from '../../cluster/member-changes.ts';
@@ -28,13 +29,16 @@ export interface PromotePeers {
 
 export type ClusterService = Service<typeof Cluster>;
 
+/** A removed member exits after a second, so its response must leave before then. */
+const SURVIVOR_FLUSH_MS = 500;
+
 export function createCluster(
   context: ServiceContext,
   changes: MemberChanges,
   callLeader: CallLeader,
   peers: PromotePeers,
 ): ClusterService {
-  const { config, replica, access, observation } = context;
+  const { config, clock, replica, access, observation } = context;
   const hint = oldPatroniHint(context);
   const list = (): readonly Member[] => replica.view().members.list();
   const responseOf = (members: readonly ClusterMember[] = list()) => ({
@@ -65,6 +69,11 @@ export function createCluster(
 
     async memberRemove({ id }, caller) {
       await changes.remove(id, caller);
+      // A sole survivor that forgot this member's removal would wait for its vote for ever. This
+      // member cannot learn when the survivor has flushed, so it can only allow time for that.
+      if (id === replica.memberId && list().filter(({ isLearner }) => !isLearner).length === 1) {
+        await pause(workClock(clock), SURVIVOR_FLUSH_MS, replica.stopping);
+      }
       return responseOf();
     },
 

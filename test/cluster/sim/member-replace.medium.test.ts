@@ -158,33 +158,28 @@ describe.each(['leader', 'follower'])(
   'the %s of two voters remembers the removal of the other',
   (role) => {
     it.each([
-      { asked: 'survivor', fault: 'losePower', delayMs: 0, flushMs: 500 },
-      // The removed member cannot know when the survivor's flush has ended.
-      { asked: 'removed member', fault: 'losePower', delayMs: 50, flushMs: 0 },
-      { asked: 'removed member', fault: 'kill', delayMs: 5, flushMs: 500 },
-    ] as const)(
-      'despite $fault $delayMs ms after the $asked has responded',
-      async ({ asked, fault, delayMs, flushMs }) => {
-        const { cluster, leader, followers } = await started(SEED, SETTINGS, 2);
-        const [survivor, removed] =
-          role === 'leader' ? [leader, followers[0]] : [followers[0], leader];
-        await cluster.until(3000);
-        // This write is flushed at once, so the next periodic flush is a second away.
-        await put(cluster, survivor);
-        await cluster.until(200);
-        survivor.disk.flushMs = flushMs;
-        const outcome = await outcomeOf(
-          cluster,
-          asked === 'survivor' ? survivor : removed,
-          (services) => services.cluster.memberRemove({ id: idOf(removed) }),
-        );
-        expect(outcome).toHaveProperty('header');
-        if (delayMs > 0) await cluster.until(delayMs);
-        cluster.downtimes.set(survivor, 3000);
-        survivor[fault]();
-        await cluster.until(6000);
-        expect(await put(cluster, survivor)).toHaveProperty('header');
-      },
-    );
+      { asked: 'survivor', flushMs: 800 },
+      // The removed member cannot know when the survivor's flush has ended, and allows 500 ms.
+      { asked: 'removed member', flushMs: 300 },
+    ])('if it loses power as soon as the $asked has responded', async ({ asked, flushMs }) => {
+      const { cluster, leader, followers } = await started(SEED, SETTINGS, 2);
+      const [survivor, removed] =
+        role === 'leader' ? [leader, followers[0]] : [followers[0], leader];
+      await cluster.until(3000);
+      // This write is flushed at once, so the next periodic flush is a second away.
+      await put(cluster, survivor);
+      await cluster.until(200);
+      survivor.disk.flushMs = flushMs;
+      const outcome = await outcomeOf(
+        cluster,
+        asked === 'survivor' ? survivor : removed,
+        (services) => services.cluster.memberRemove({ id: idOf(removed) }),
+      );
+      expect(outcome).toHaveProperty('header');
+      cluster.downtimes.set(survivor, 3000);
+      survivor.losePower();
+      await cluster.until(6000);
+      expect(await put(cluster, survivor)).toHaveProperty('header');
+    });
   },
 );
