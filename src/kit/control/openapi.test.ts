@@ -87,6 +87,11 @@ it('the control API serves every documented route, with the documented request a
   await gateway(holder, 'lease/grant', { TTL: 60 });
   await on(holder, 'cut');
   await on(holder, 'expireLeases');
+  for (const each of [plain, cluster]) {
+    await gateway(each, 'lease/grant', { ID: 7, TTL: 60 });
+    await gatewayPut(each, 'leased', { lease: 7 });
+    await on(each, 'expireLeases', { key: 'leased', notifyHolder: true });
+  }
   for (const each of [store, cluster, member]) {
     await on(each, 'history', { key: 'a' });
     await on(each, 'diff', { from: 1 });
