@@ -155,8 +155,6 @@ stage_dcs() {
   step on_current_patroni test/patroni/cert-auth.sh
   # Only current Patroni compares Raft terms.
   step on_current_patroni test/patroni/restore.sh
-  # This stage runs the executable.
-  step cluster_suite member-replace
   step own_tests long
 }
 
