@@ -7,11 +7,15 @@
  */
 
 import { Code, EtcdError } from '../../base/errors.ts';
-import type { Requester, Subscription } from '../../client/requester.ts';
+import { limits } from '../../base/limits.ts';
+import { finish } from '../../base/steps.ts';
+import type { Subscription } from '../../client/requester.ts';
 import { NEVER } from '../../client/waits.ts';
 import { eventRevision } from '../../client/watch/events.ts';
 import { NO_WATCH_ID, WatchMux } from '../../client/watch/watch-mux.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
+import { inTurns } from '../../platform/clock.ts';
+import { chunksFrom, chunksOf, type EventChunk } from './event-chunks.ts';
 import type { Upstream } from './upstream.ts';
 
 export interface Watcher {
@@ -21,9 +25,9 @@ export interface Watcher {
   next: number;
   /**
    * Sends events, progress or a cancellation. Returns false if the client's buffer is full, and the
-   * watcher is then detached.
+   * watcher is then detached. `chunks` replace the events of `response`.
    */
-  deliver(response: WatchResponse): boolean;
+  deliver(response: WatchResponse, chunks: readonly EventChunk[]): boolean;
   /** Receives the response to a progress request, which another client may have sent. */
   report(response: WatchResponse): void;
   fail(error: EtcdError): void;
@@ -113,13 +117,12 @@ export class WatchGroups {
     };
     this.#byToken.set(token, stream);
     stream.groups++;
-    const watch: Requester['watch'] = (...args) => stream.mux.watch(...args);
     const sink = {
       message: (response: WatchResponse) => this.#receive(group, response),
       fail: (error: unknown) => this.#fail(group, this.#upstream.statusOf(error).message),
     };
-    const subscription = (prefix?.wrapWatch(watch) ?? watch)(
-      { ...request, startRevision: next },
+    const subscription = stream.mux.watch(
+      { ...(prefix?.range(request) ?? request), startRevision: next },
       sink,
       { timeoutMs: NEVER },
     );
@@ -130,38 +133,53 @@ export class WatchGroups {
   }
 
   #receive(group: Group, response: WatchResponse): void {
-    const { created, canceled, compactRevision, events, header } = response;
+    const { created, canceled, compactRevision } = response;
     if (created && canceled) return this.#fail(group, response.cancelReason);
     if (created) return;
     if (!canceled && response.watchId === NO_WATCH_ID) {
       for (const watcher of group.watchers) watcher.report(response);
       return;
     }
-    if (!canceled)
-      return this.#broadcast(group, response, events.map(eventRevision), header?.revision ?? 0);
+    if (!canceled) return this.#encode(group, response);
     for (const watcher of this.#dissolve(group)) {
       // If compaction cancelled the group's watch, a watcher that needs no compacted revision moves
       // to another group. All other watchers get the cancellation.
       if (compactRevision > 0 && watcher.next >= compactRevision)
         this.attach(watcher, compactRevision);
-      else watcher.deliver(response);
+      else watcher.deliver(response, []);
     }
   }
 
-  #broadcast(
-    group: Group,
-    response: WatchResponse,
-    revisions: readonly number[],
-    current: number,
-  ): void {
-    group.next = Math.max(group.next, (revisions.at(-1) ?? current) + 1);
-    this.eventsCoalesced += revisions.length * (group.watchers.size - 1);
+  /** Broadcasts a response. Many events take several turns, during which the watch is paused. */
+  #encode(group: Group, response: WatchResponse): void {
+    const steps = chunksOf(response.events, this.#upstream.prefix?.event);
+    if (response.events.length <= limits.txnEventsMax) {
+      return this.#broadcast(group, response, finish(steps));
+    }
+    // A new group starts one revision early, so its watchers may have all of these events.
+    const revision = revisionOf(response);
+    if ([...group.watchers].every(({ next }) => next > revision))
+      return this.#broadcast(group, response, []);
+    group.subscription.pause();
+    inTurns(steps)
+      .then((chunks) => {
+        if (group.watchers.size > 0) this.#broadcast(group, response, chunks);
+        group.subscription.resume();
+      })
+      .catch((error: unknown) => this.#fail(group, this.#upstream.statusOf(error).message));
+  }
+
+  #broadcast(group: Group, response: WatchResponse, chunks: readonly EventChunk[]): void {
+    const { events } = response;
+    const revision = revisionOf(response);
+    const from = events[0] === undefined ? revision : eventRevision(events[0]);
+    group.next = Math.max(group.next, revision + 1);
+    this.eventsCoalesced += events.length * (group.watchers.size - 1);
     for (const watcher of group.watchers) {
-      const first = revisions.findIndex((revision) => revision >= watcher.next);
-      const isSeen = revisions.length > 0 ? first < 0 : current + 1 < watcher.next;
+      const isSeen = (events.length === 0 ? revision + 1 : revision) < watcher.next;
       if (isSeen) continue;
-      const own = first > 0 ? { ...response, events: response.events.slice(first) } : response;
-      if (watcher.deliver(own)) watcher.next = group.next;
+      const own = watcher.next > from ? chunksFrom(chunks, watcher.next) : chunks;
+      if (watcher.deliver(response, own)) watcher.next = group.next;
       else this.detach(watcher);
     }
     for (const other of this.#groups.get(group.key) ?? []) {
@@ -184,4 +202,10 @@ export class WatchGroups {
     for (const watcher of watchers) this.detach(watcher);
     return watchers;
   }
+}
+
+/** The revision up to which a response accounts for all events. */
+function revisionOf({ events, header }: WatchResponse): number {
+  const last = events.at(-1);
+  return last === undefined ? (header?.revision ?? 0) : eventRevision(last);
 }

@@ -13,22 +13,18 @@ import { NO_WATCH_ID } from '../../client/watch/watch-mux.ts';
 import {
   decodeResponseHeader,
   decodeWatchRequest,
-  decodeWatchResponse,
-  encodeWatchResponse,
   type ResponseHeader,
   type WatchCreateRequest,
   type WatchResponse,
 } from '../../codec/gen/etcdserverpb.ts';
-import { decode, encodeInPieces } from '../../codec/wire.ts';
+import { decode } from '../../codec/wire.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { statusText } from '../commands/status-text.ts';
 import type { Downstream } from './downstream.ts';
+import { type EventChunk, responseOf } from './event-chunks.ts';
 import { ProgressRequests } from './progress-requests.ts';
 import type { Upstream } from './upstream.ts';
 import type { Watcher, WatchGroups } from './watch-groups.ts';
-
-const EMPTY_RESPONSE = decode(decodeWatchResponse, new Uint8Array(0));
-const FRAGMENT_BYTES = 1024 * 1024;
 
 export class WatchStream {
   readonly #client: Downstream;
@@ -92,7 +88,7 @@ export class WatchStream {
       token: this.#client.metadata['token'],
       request,
       next: request.startRevision,
-      deliver: (response) => this.#deliver(watcher, watchId, response),
+      deliver: (response, chunks) => this.#deliver(watcher, watchId, response, chunks),
       report: (response) => {
         if (!this.#client.isFull) this.#progress.report(watcher, response);
       },
@@ -125,10 +121,15 @@ export class WatchStream {
     return isTaken ? 'mvcc: duplicate watch ID provided on the WatchStream' : null;
   }
 
-  #deliver(watcher: Watcher, watchId: number, response: WatchResponse): boolean {
-    const { header, events, canceled } = response;
+  #deliver(
+    watcher: Watcher,
+    watchId: number,
+    response: WatchResponse,
+    chunks: readonly EventChunk[],
+  ): boolean {
+    const { header, canceled } = response;
     const turnBytes = this.#queue.leave(watcher);
-    const bytes = events.reduce((sum, { length }) => sum + length, 0);
+    const bytes = chunks.reduce((sum, chunk) => sum + chunk.bytes.length, 0);
     if (canceled) {
       this.#send({ ...response, watchId });
       this.#forget(watchId);
@@ -138,10 +139,10 @@ export class WatchStream {
     } else if (!this.#client.account.admit(bytes, turnBytes)) {
       this.#queue.wait(watcher, bytes);
       return false;
-    } else if (events.length > 0) {
-      const parts = watcher.request.fragment ? fragmentsOf(events) : [events];
+    } else if (chunks.length > 0) {
+      const parts = watcher.request.fragment ? chunks.map((chunk) => [chunk]) : [chunks];
       for (const part of parts)
-        this.#send({ header, watchId, events: part, fragment: part !== parts.at(-1) });
+        this.#send({ header, watchId, fragment: part !== parts.at(-1) }, part);
     } else if (watcher.request.progressNotify) this.#send({ header, watchId });
     return true;
   }
@@ -160,23 +161,7 @@ export class WatchStream {
     this.#progress.remove(watcher);
   }
 
-  #send(response: Partial<WatchResponse>): void {
-    this.#client.send(
-      encodeInPieces(encodeWatchResponse, { ...EMPTY_RESPONSE, header: this.#header, ...response }),
-    );
+  #send(fields: Partial<WatchResponse>, chunks: readonly EventChunk[] = []): void {
+    this.#client.send(responseOf({ header: this.#header, ...fields }, chunks));
   }
-}
-
-function fragmentsOf(events: readonly Uint8Array[]): Uint8Array[][] {
-  const parts: Uint8Array[][] = [];
-  let bytes = FRAGMENT_BYTES;
-  for (const event of events) {
-    bytes += event.length;
-    if (bytes > FRAGMENT_BYTES) {
-      parts.push([]);
-      bytes = event.length;
-    }
-    parts.at(-1)?.push(event);
-  }
-  return parts;
 }

@@ -88,7 +88,7 @@ export class Prefix {
   wrapWatch(watch: Requester['watch']): Requester['watch'] {
     return (request, sink, options) => {
       const message = (response: pb.WatchResponse): void =>
-        sink.message({ ...response, events: response.events.map(this.#event) });
+        sink.message({ ...response, events: response.events.map(this.event) });
       // etcd reads the empty key of a watch as the lowest key.
       const outer = this.range({ ...request, key: request.key || NO_END });
       return watch(outer, { message, fail: (error) => sink.fail(error) }, options);
@@ -114,7 +114,8 @@ export class Prefix {
     return encodeKeyValue({ ...pair, key: this.#strip(pair.key) });
   };
 
-  readonly #event = (encoded: Uint8Array): Uint8Array => {
+  /** Removes the prefix from the keys of an encoded event. */
+  readonly event = (encoded: Uint8Array): Uint8Array => {
     const { type, pair, previous } = eventParts(encoded);
     return encodeEvent({
       type,
