@@ -3,14 +3,18 @@
 import { request } from 'node:http';
 import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { AuthStore } from '../../src/auth/auth-store.ts';
 import { must } from '../../src/base/assert.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Reader } from '../../src/codec/wire.ts';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import { eventParts } from '../../src/client/watch/events.ts';
+import { keyOf } from '../../src/codec/key-value.ts';
+import { Reader, Writer } from '../../src/codec/wire.ts';
+import { connect, type Etcd, op, startEtcd } from '../../src/index.ts';
 import { KvStore } from '../../src/mvcc/store.ts';
+import { startProxy } from '../support/proxies.ts';
 
 // A turn ends after one step, however fast the machine is.
-Object.assign(limits, { watchTurnMs: 0, longWorkMsPerTurn: 0 });
+Object.assign(limits, { turnMsMax: 0, watchTurnMs: 0, longWorkMsPerTurn: 0 });
 
 const MANY = { count: 21_000, bytes: 400 };
 const LARGE = { count: 400, bytes: 100_000 };
@@ -111,4 +115,77 @@ it('a watch that is cancelled during the encoding does not keep a compaction wai
   await expect.poll(() => abort.signal.aborted).toBe(true);
   await etcd.client.rpc.compact({ revision, physical: true });
   expect(reads.calls.length).toBeLessThan(MANY.count);
+});
+
+it.each(['', 'k/'])(
+  'a proxy with the namespace "%s" encodes a large revision once, over many turns',
+  async (namespace) => {
+    const { etcd, keys } = await filled(MANY);
+    const flags = [`--endpoints=${etcd.clientUrls[0]}`, `--namespace=${namespace}`];
+    await using proxy = await startProxy('grpc-proxy', ...flags);
+    await using client = connect(proxy.url);
+    const value = { key: '\0', rangeEnd: '\0', prevKv: true };
+    const streams = [1, 2, 3].map(() =>
+      client.rpc.watch([{ requestUnion: { case: 'createRequest', value } }]),
+    );
+    for (const stream of streams)
+      expect((await stream.next()).value).toMatchObject({ created: true });
+    // The member writes events field by field, so only the proxy writes lists of them.
+    const { encoded } = Writer.prototype;
+    const calls: unknown[] = [];
+    vi.spyOn(Writer.prototype, 'encoded').mockImplementation(function (this: Writer, tag, items) {
+      calls.push(...items);
+      encoded.call(this, tag, items);
+    });
+    const most = perTurn({ calls });
+    await etcd.client.delete({ prefix: 'k/' });
+    await expect.poll(() => calls.length, { interval: 1 }).toBeGreaterThan(0);
+    await etcd.client.put('k/later', '');
+
+    for (const stream of streams) {
+      const next = async () =>
+        (await stream.next()).value?.events.map(
+          (event) => namespace + keyOf(eventParts(event).pair),
+        );
+      expect(await next()).toEqual(keys);
+      expect(await next()).toEqual(['k/later']);
+    }
+    expect(most()).toBeLessThan(MANY.count / 2);
+    expect(calls.length).toBeLessThan(2 * MANY.count);
+  },
+);
+
+it("a user's permission on a lease's keys is checked once for a request, over many turns", async () => {
+  const count = 5000;
+  await using etcd = await startEtcd({ bcryptCost: 4, callLogSize: 0 });
+  const { rpc } = etcd.client;
+  const { id } = await rpc.leaseGrant({ ttl: 1000 });
+  const puts = (first: number) => ({
+    success: Array.from(
+      { length: 100 },
+      (_, i) => op.put(`k/${first + i}`, '', { lease: id }).request,
+    ),
+  });
+  for (let first = 0; first < count; first += 100) await rpc.txn(puts(first));
+  for (const name of ['root', 'app']) {
+    await rpc.roleAdd({ name });
+    await rpc.userAdd({ name, password: 'secret' });
+    await rpc.userGrantRole({ user: name, role: name });
+  }
+  await rpc.roleGrantPermission({ name: 'app', perm: { permType: 2, key: 'k/', rangeEnd: 'k0' } });
+  await rpc.authEnable();
+  await using app = connect(etcd.clientUrls, { username: 'app', password: 'secret' });
+  await using root = connect(etcd.clientUrls, { username: 'root', password: 'secret' });
+  onTestFinished(() => void vi.restoreAllMocks());
+  const checks = vi.spyOn(AuthStore.prototype, 'check').mock;
+  const most = perTurn(checks);
+
+  await app.rpc.txn(puts(0));
+  expect(checks.calls.length).toBe(count + 100);
+  expect((await app.rpc.leaseTimeToLive({ id, keys: true })).keys).toHaveLength(count);
+  await root.put('private', '', { lease: id });
+  await expect(app.rpc.txn(puts(0))).rejects.toThrow('permission denied');
+  await expect(app.rpc.leaseTimeToLive({ id, keys: true })).rejects.toThrow('permission denied');
+  await expect(app.rpc.leaseRevoke({ id })).rejects.toThrow('permission denied');
+  expect(most()).toBeLessThan(count / 2);
 });

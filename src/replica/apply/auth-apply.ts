@@ -7,7 +7,9 @@
 
 import { type AuthStore, ROOT } from '../../auth/auth-store.ts';
 import type { Identity } from '../../auth/identity.ts';
+import { checkLeaseKeys } from '../../auth/lease-access.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
+import type { Steps } from '../../base/steps.ts';
 import { EMPTY_KEY, type Index, type Key, keyFromBytes, type LeaseId } from '../../base/types.ts';
 import { type Permission, type Role, Type } from '../../codec/gen/authpb.ts';
 import type {
@@ -24,7 +26,10 @@ interface AuthState {
   readonly lessor: Pick<Lessor, 'get'>;
 }
 
-/** Returns the error if `who` is not authorized to run the command, otherwise `null`. */
+/**
+ * Returns the error if `who` is not authorized to run the command, otherwise `null`. The command
+ * must also pass `checkLeasesOf`.
+ */
 export function checkCommand(command: Command, who: Identity, state: AuthState): EtcdError | null {
   const { auth } = state;
   if (!auth.enabled) return null;
@@ -35,8 +40,6 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
       return checkDelete(command.value, who, state);
     case 'txn':
       return checkTxnAccess(command.value, who, state);
-    case 'leaseRevoke':
-      return checkLeaseKeys(command.value.id, who, state);
     case 'authUserGet':
       return command.value.name === who.user ? null : auth.checkAdmin(who);
     case 'authRoleGet':
@@ -56,8 +59,9 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
     case 'authRoleList':
       return auth.checkAdmin(who);
     // The following commands need no check here: each is open to anyone, is authorized before it is
-    // proposed, or is proposed only by the server itself. The switch has no default case on
-    // purpose, so that a new command does not compile until it has an access rule.
+    // proposed or by its lease, or is proposed only by the server itself. The switch has no default
+    // case on purpose, so that a new command does not compile until it has an access rule.
+    case 'leaseRevoke':
     case 'range':
     case 'compaction':
     case 'leaseGrant':
@@ -108,18 +112,14 @@ function checkOp({ request }: RequestOp, who: Identity, state: AuthState): EtcdE
   }
 }
 
-/**
- * As in etcd, a put with a lease also needs write permission on every key attached to that lease,
- * because a user may attach keys only to a lease that the user could revoke.
- */
 function checkPut(
-  { key, lease, prevKv }: PutRequest,
+  { key, prevKv }: PutRequest,
   who: Identity,
-  state: AuthState,
+  { auth }: AuthState,
 ): EtcdError | null {
-  const refused = state.auth.check(who, 'write', key) ?? checkLeaseKeys(lease, who, state);
+  const refused = auth.check(who, 'write', key);
   if (refused !== null || !prevKv) return refused;
-  return state.auth.check(who, 'read', key);
+  return auth.check(who, 'read', key);
 }
 
 function checkDelete(
@@ -132,14 +132,35 @@ function checkDelete(
   return auth.check(who, 'read', key, rangeEnd);
 }
 
-function checkLeaseKeys(id: LeaseId, who: Identity, { auth, lessor }: AuthState): EtcdError | null {
-  const lease = lessor.get(id);
-  if (lease === null || auth.checkAdmin(who) === null) return null;
-  for (const key of lease.keys) {
-    const refused = auth.check(who, 'write', key);
-    if (refused !== null) return refused;
+/**
+ * Checks that `who` may write every key of the leases that the command revokes or attaches keys to.
+ * As in etcd, a user may attach keys only to a lease that the user could revoke.
+ */
+export function* checkLeasesOf(
+  command: Command,
+  who: Identity,
+  { auth, lessor }: AuthState,
+): Steps<EtcdError | null> {
+  if (auth.checkAdmin(who) === null) return null;
+  const leases = [...new Set(leasesOf(command))].map((id) => lessor.get(id));
+  return yield* checkLeaseKeys(auth, who, 'write', leases);
+}
+
+function leasesOf(request: Command | RequestOp['request']): LeaseId[] {
+  switch (request?.case) {
+    case 'leaseRevoke':
+      return [request.value.id];
+    case 'put':
+    case 'requestPut':
+      return [request.value.lease];
+    case 'txn':
+    case 'requestTxn':
+      return [...request.value.success, ...request.value.failure].flatMap((op) =>
+        leasesOf(op.request),
+      );
+    default:
+      return [];
   }
-  return null;
 }
 
 type AuthCommand = Extract<Command, { readonly case: keyof AuthOutcomes }>;

@@ -42,7 +42,7 @@ import type { Entry, SnapshotMetadata } from '../../raft/messages.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
 import { RowTable } from '../../storage/rows.ts';
 import { completeImport } from '../bootstrap/from-etcd.ts';
-import { checkCommand } from './auth-apply.ts';
+import { checkCommand, checkLeasesOf } from './auth-apply.ts';
 import {
   type Command,
   type CommandOf,
@@ -452,7 +452,8 @@ it('a lease checkpoint sets the remaining TTL of each lease that exists', async 
 describe('with auth enabled,', () => {
   const refusedTo = async (user: string, each: Command) => {
     const { state } = await machine(grant, put('z', { lease: LEASE }), ...WITH_AUTH);
-    return checkCommand(each, { user, revision: state.auth.revision }, state);
+    const who = { user, revision: state.auth.revision };
+    return checkCommand(each, who, state) ?? finish(checkLeasesOf(each, who, state));
   };
 
   it('a non-root user is denied user and role management, but no other non-KV command', async () => {
@@ -473,6 +474,7 @@ describe('with auth enabled,', () => {
     ['a delete of other keys in a txn', txn([], [txnOp([deleteOp('z')])]), false],
     ['a delete with prevKv', command('deleteRange', deleteOf('a', { prevKv: true })), false],
     ['a lease with other keys', put('a', { lease: LEASE }), false],
+    ['that lease in a txn', txn([], [txnOp([putOp('a', { lease: LEASE })])]), false],
     ['its revocation', revoke, false],
   ])(
     "a write-only user's request for %s gets allowed=%s, and root is always allowed",

@@ -13,7 +13,7 @@ import { finish } from '../../base/steps.ts';
 import { type Index, NO_LEASE } from '../../base/types.ts';
 import type { RequestOp, TxnRequest } from '../../codec/gen/etcdserverpb.ts';
 import type { Entry } from '../../raft/messages.ts';
-import { checkTxnAccess } from './auth-apply.ts';
+import { checkLeasesOf, checkTxnAccess } from './auth-apply.ts';
 import { decodeCommand } from './entry.ts';
 import { openState, type StateOptions } from './open-state.ts';
 
@@ -41,7 +41,9 @@ export async function ambiguousEntry(
   for (const entry of entries.slice(0, last + 1)) {
     const candidate = versionDependentTxn(entry);
     const allows = (txn: TxnRequest) =>
-      candidate && checkTxnAccess(txn, candidate.who, state) === null;
+      candidate &&
+      checkTxnAccess(txn, candidate.who, state) === null &&
+      finish(checkLeasesOf({ case: 'txn', value: txn }, candidate.who, state)) === null;
     if (candidate && !allows(candidate.txn) && allows(asCheckedByOlderEtcd(candidate.txn)))
       return entry.index;
     finish(state.apply(entry));

@@ -41,7 +41,7 @@ import type {
 } from '../../raft/messages.ts';
 import { LeavingVoters } from '../leaving-voters.ts';
 import type { Alarms } from './alarms.ts';
-import { applyAuth, checkCommand } from './auth-apply.ts';
+import { applyAuth, checkCommand, checkLeasesOf } from './auth-apply.ts';
 import {
   type AlarmOutcome,
   type Command,
@@ -285,7 +285,8 @@ export class StateMachine implements View {
     const who =
       user === '' && authRevision === 0 ? ANONYMOUS_IDENTITY : { user, revision: authRevision };
     const cost = costOf(request);
-    const refused = this.refusal(request, who, cost);
+    let refused = this.refusal(request, who, cost);
+    if (this.auth.enabled) refused ??= yield* checkLeasesOf(request, who, this);
     if (refused === errors.authOldRevision) reached('an auth entry overtakes a write');
     let result: Result = refused;
     if (refused === null) {
@@ -317,7 +318,7 @@ export class StateMachine implements View {
 
   /**
    * Returns the error with which the command must be rejected because of an active CORRUPT or
-   * NOSPACE alarm, or because the user `who` lacks a permission. Returns `null` if it may run.
+   * NOSPACE alarm, or because the user `who` lacks a permission. It does not check leases.
    */
   refusal(command: Command, who: Identity, cost = costOf(command)): EtcdError | null {
     if (this.alarms.has(AlarmType.CORRUPT) && changesData(command)) return errors.corrupt;

@@ -4,10 +4,11 @@
  */
 
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
+import { checkLeaseKeys, type Leases } from '../../auth/lease-access.ts';
 import type { Access as KeyAccess } from '../../auth/permissions.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { type Key, type LeaseId, NO_LEASE, type Revision } from '../../base/types.ts';
+import { type LeaseId, NO_LEASE, type Revision } from '../../base/types.ts';
 import type { CallLeader } from '../../cluster/leader-calls.ts';
 import type { LeaseTimes, PrimaryLeases } from '../../cluster/leases.ts';
 import type {
@@ -21,7 +22,7 @@ import type { LeaseView } from '../../lease/lessor.ts';
 import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/apply/entry.ts';
 import { STALL_HEARTBEATS } from '../../replica/lease/lease-keeper.ts';
-import type { Access, Caller } from '../calls/access.ts';
+import type { Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { oldPatroniHint } from './old-patroni-hint.ts';
@@ -104,7 +105,7 @@ export function createLease(
 
   function checkRenewal(id: LeaseId, caller: Caller | undefined): Promise<void> {
     const isOpen = config.extOldPatroni && caller?.overGateway;
-    if (!isOpen) return checkLeases(access, caller, 'write', () => [leaseOf(id)]);
+    if (!isOpen) return checkLeases(context, caller, 'write', () => [leaseOf(id)]);
     // The lookup keeps a valid token from expiring, which would cost its client another login.
     access.nameOf(caller);
     return Promise.resolve();
@@ -177,7 +178,7 @@ export function createLease(
     async leaseTimeToLive({ id, keys }, caller) {
       await access.requireUser(caller);
       const { revision } = access.auth;
-      if (keys) await checkLeases(access, caller, 'read', () => [leaseOf(id)]);
+      if (keys) await checkLeases(context, caller, 'read', () => [leaseOf(id)]);
       const found = await callLeader({
         runLocal: () => primary.timeToLive(id),
         notLeaderError: errors.notPrimaryLessor,
@@ -196,13 +197,13 @@ export function createLease(
       // Unlike etcd, check read permission on the keys that the leader returned. They may include
       // keys that this member has not yet attached to the lease.
       const named = { keys: orderPolicy?.shuffled('map', found.keys) ?? found.keys };
-      await checkLeases(access, caller, 'read', () => [named]);
+      await checkLeases(context, caller, 'read', () => [named]);
       return { header: header(), id, ttl, grantedTtl, ...named };
     },
 
     async leaseLeases(_request, caller) {
       const ids = await inTurns(replica.view().lessor.leasesByExpiry(), yieldToLoop);
-      await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
+      await checkLeases(context, caller, 'read', () => ids.map((id) => leaseOf(id)));
       // Only the leader knows the expiry times, so an etcd follower lists leases in Go's random map
       // order. The order policy imitates that.
       const listed = replica.isLeader ? ids : (orderPolicy?.shuffled('map', ids) ?? ids);
@@ -275,15 +276,14 @@ function keepAlive(
 }
 
 /**
- * Rejects unless the caller has permission `how` on every key attached to these leases. A lease has
- * no owner, so only its keys matter. Except for administrators, it also rejects if users or roles
- * change during the check.
+ * Rejects unless the caller has permission `how` on every key attached to these leases. Except for
+ * administrators, it also rejects if users or roles change during the check.
  */
 async function checkLeases(
-  access: Access,
+  { access, yieldToLoop }: Pick<ServiceContext, 'access' | 'yieldToLoop'>,
   caller: Caller | undefined,
   how: KeyAccess,
-  leases: () => Iterable<{ readonly keys: Iterable<Key> } | null>,
+  leases: () => Leases,
 ): Promise<void> {
   if (!access.enabled) return;
   const { revision } = access.auth;
@@ -291,11 +291,9 @@ async function checkLeases(
   if (who === ANONYMOUS_IDENTITY) throw errors.userEmpty;
   const { auth } = access;
   if (auth.checkAdmin(who) === null) return;
-  for (const lease of leases()) {
-    for (const key of lease?.keys ?? []) {
-      const refused = auth.check(who, how, key);
-      if (refused !== null) throw refused;
-    }
-  }
-  if (revision !== auth.revision) throw errors.authOldRevision;
+  const steps = checkLeaseKeys(auth, who, how, leases());
+  const first = steps.next();
+  const refused = first.done === true ? first.value : await inTurns(steps, yieldToLoop);
+  if (refused !== null) throw refused;
+  if (revision !== access.auth.revision) throw errors.authOldRevision;
 }
