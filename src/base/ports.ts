@@ -87,8 +87,11 @@ export interface DiskFile {
   /** Whether `syncNow` would block for a long time. */
   isSlow?(): boolean;
   size(): Promise<number>;
-  /** May return fewer bytes than asked for at the end of the file. */
-  read(offset: number, length: number): Promise<Uint8Array>;
+  /**
+   * May return fewer bytes than asked for at the end of the file. The result may be a part of
+   * `scratch`, which must have at least `length` bytes.
+   */
+  read(offset: number, length: number, scratch?: Uint8Array): Promise<Uint8Array>;
   /** Hands bytes to the operating system; durable after the next `sync`. Throws when it fails. */
   write(offset: number, bytes: Uint8Array): void;
   /**
@@ -238,6 +241,8 @@ export interface Rows {
   get(key: RowKey, isBulk?: boolean): Uint8Array | null;
   /** A `get` that reads ahead, for reading many rows of bucket `key`. The row must exist. */
   getExisting?(key: RowKey, isBulk: boolean): Uint8Array | null;
+  /** Like `get`, but returns `undefined` instead of reading the backend. */
+  inMemory?(key: RowKey): Uint8Array | null | undefined;
   put(key: RowKey, value: Uint8Array): void;
   /** Deletes a row. If the row exists, passing its value or length as `known` saves a lookup. */
   delete(key: RowKey, known?: Uint8Array | number): void;

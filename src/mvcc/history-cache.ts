@@ -6,8 +6,8 @@
 
 import { limits } from '../base/limits.ts';
 import type { Revision } from '../base/types.ts';
+import { eventBytes } from './event.ts';
 import { EventsByKey, type History } from './history.ts';
-import { bytesOf } from './recent-events.ts';
 
 /** The maximum number of cached reads. It is small because a lookup is a linear search. */
 const READS_MAX = 64;
@@ -39,8 +39,11 @@ export class HistoryCache {
    * unless it is too large.
    */
   add(from: Revision, history: History): EventsByKey {
-    const read = { from, events: new EventsByKey(history), bytes: bytesOf(history.events) };
-    if (read.bytes > limits.watchHistoryBytesMax) return read.events;
+    const read = { from, events: new EventsByKey(history), bytes: 0 };
+    for (const event of history.events) {
+      read.bytes += eventBytes(event);
+      if (read.bytes > limits.watchHistoryBytesMax) return read.events;
+    }
     this.#reads.add(read);
     this.#bytes += read.bytes;
     this.shrink(limits.watchHistoryBytesMax);

@@ -27,6 +27,7 @@ import {
   encodeKeyValue,
   valueBytesOf,
 } from '../codec/key-value.ts';
+import { BulkRead } from './bulk-read.ts';
 import {
   ABSENT,
   isNewest,
@@ -117,12 +118,12 @@ export function pairBytes(kv: EncodedKeyValue | undefined): number {
   return kv === undefined ? 0 : kv.length + PAIR_OVERHEAD_BYTES;
 }
 
-type Pairs = { readonly rows: Pick<Rows, 'get'> };
+type Pairs = { readonly rows: Pick<Rows, 'get' | 'inMemory'> };
 
 function listedPairs(rows: Rows, isBulk: boolean): Pairs {
   const get = (key: RowKey): Uint8Array | null =>
     rows.getExisting === undefined ? rows.get(key, isBulk) : rows.getExisting(key, isBulk);
-  return { rows: { get } };
+  return { rows: { get, inMemory: (key) => rows.inMemory?.(key) } };
 }
 
 /** A candidate for the response, with the fields needed to filter and sort it. */
@@ -162,12 +163,14 @@ export function* readRange(
   const plain = isPlain(options);
   const max = fetchMax(options, plain);
   const expected = Math.min(present, max);
-  const pairs = listedPairs(source.rows, expected > limits.rowsCachedPerReadMax);
+  const isBulk = expected > limits.rowsCachedPerReadMax;
+  const pairs = listedPairs(source.rows, isBulk);
   const selection = plain || countOnly ? null : new Selection(pairs, options, size);
   const kvs: EncodedKeyValue[] = [];
+  let bulk: BulkRead | null = null;
   const take = (entry: KeyEntry, at: Position): number => {
     if (selection !== null) return selection.add(entry, at);
-    const kv = pairAt(pairs, options, entry, at);
+    const kv = bulk?.next(mainAt(entry, at), subAt(entry, at)) ?? pairAt(pairs, options, entry, at);
     kvs.push(kv);
     size.bytes += pairBytes(kv);
     return kv.length;
@@ -190,9 +193,12 @@ export function* readRange(
     if (step === 0 && size.bytes > before) {
       size.forecast += Math.ceil(((size.bytes - before) / Math.min(counted, max)) * expected);
     }
+    // The first step reads all of its rows, because the forecast needs their size.
+    if (isBulk && !options.keysOnly) bulk ??= new BulkRead(pairs.rows, kvs);
     selection?.sort();
     yield;
   }
+  if (bulk !== null) yield* bulk.finish(size, stepKeysMax);
   if (selection !== null) yield* selection.readInto(kvs, stepKeysMax);
   const count = total ?? counted;
   const more = !countOnly && limit > 0 && (selection?.passed ?? count) > limit;

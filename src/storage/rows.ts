@@ -211,7 +211,7 @@ export class RowTable implements StagedRows {
   }
 
   get(key: RowKey, isBulk = false): Uint8Array | null {
-    const held = this.#inMemory(key);
+    const held = this.inMemory(key);
     if (held !== undefined) return held;
     const stored = this.#engine.get(key);
     if (stored !== null) this.#offer(key, stored, isBulk);
@@ -225,7 +225,7 @@ export class RowTable implements StagedRows {
   getExisting(key: RowKey, isBulk: boolean): Uint8Array | null {
     // If the previous row came from read-ahead, this one is most likely in the same table block, so
     // try that block before the staged rows and the cache.
-    const held = this.#isReadingAhead ? undefined : this.#inMemory(key);
+    const held = this.#isReadingAhead ? undefined : this.inMemory(key);
     if (held !== undefined) return held;
     const ahead = this.#engine.readAhead?.(key) ?? null;
     this.#isReadingAhead = ahead !== null;
@@ -234,7 +234,7 @@ export class RowTable implements StagedRows {
     return ahead;
   }
 
-  #inMemory(key: RowKey): Uint8Array | null | undefined {
+  inMemory(key: RowKey): Uint8Array | null | undefined {
     const staged = this.#staged.get(key);
     if (staged !== undefined) return staged;
     const inFlight = this.#inFlight.get(key);
@@ -276,7 +276,7 @@ export class RowTable implements StagedRows {
     }
   }
 
-  #describe(key: RowKey, held = this.#inMemory(key)): RowSummary | null {
+  #describe(key: RowKey, held = this.inMemory(key)): RowSummary | null {
     const engine = this.#engine;
     if (held === undefined && engine.describe !== undefined) return engine.describe(key);
     const value = held === undefined ? engine.get(key) : held;

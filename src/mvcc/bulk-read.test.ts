@@ -1,0 +1,50 @@
+import { expect, it, vi } from 'vitest';
+import { limits } from '../base/limits.ts';
+import { type Key, NO_LEASE } from '../base/types.ts';
+import { seededRandom } from '../platform/random.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
+import { RowTable } from '../storage/rows.ts';
+import { pairBytes, type RangeResult, readOptions } from './range.ts';
+import { KvStore } from './store.ts';
+
+Object.assign(limits, { rowsCachedPerReadMax: 50 });
+
+it.each([{}, { revision: 900 }, { limit: 200 }])(
+  'a long range with %o reads scattered rows in revision order, and returns them by key',
+  async (more) => {
+    const random = seededRandom(1);
+    const engine = new MemoryEngine();
+    const rows = await RowTable.open(engine);
+    const store = await KvStore.open(rows);
+    const anyKey = () => `k${random.below(400)}` as Key;
+    const change = (): void => {
+      const txn = store.write();
+      txn.delete(anyKey());
+      for (let i = 0; i < 3; i++) txn.put(anyKey(), Buffer.from(anyKey()), NO_LEASE);
+      txn.end();
+    };
+    for (let i = 0; i < 1000; i++) change();
+    await rows.flush([]);
+    for (let i = 0; i < 10; i++) change();
+    const options = { ...readOptions('k' as Key, 'l' as Key), revision: store.revision, ...more };
+
+    const reads = vi.spyOn(engine, 'get').mock.calls;
+    const size = { bytes: 0, forecast: 0 };
+    const steps = store.rangeSteps(options, store.revision, size, 10);
+    let step = steps.next();
+    for (; step.done !== true; step = steps.next()) {
+      const txn = store.write();
+      txn.delete(anyKey());
+      txn.end();
+    }
+    const last = reads.slice(-100).map(([key]) => key);
+    expect(last).toHaveLength(100);
+    expect(last).toEqual(last.toSorted());
+
+    // This read takes one step, and so reads every row at once.
+    const expected = (store.range(options) as RangeResult).kvs;
+    const text = (kvs: Uint8Array[]) => kvs.map((kv) => Buffer.from(kv).toString('hex'));
+    expect(text((step.value as RangeResult).kvs)).toEqual(text(expected));
+    expect(size.bytes).toBe(expected.reduce((sum, kv) => sum + pairBytes(kv), 0));
+  },
+);
