@@ -156,10 +156,6 @@ export class WatchGroups {
     if (response.events.length <= limits.txnEventsMax) {
       return this.#broadcast(group, response, finish(steps));
     }
-    // A new group starts one revision early, so its watchers may have all of these events.
-    const revision = revisionOf(response);
-    if ([...group.watchers].every(({ next }) => next > revision))
-      return this.#broadcast(group, response, []);
     group.subscription.pause();
     inTurns(steps)
       .then((chunks) => {
