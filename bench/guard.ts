@@ -6,12 +6,14 @@
 import { NEWEST_RELEASE } from '../test/support/releases.mjs';
 import { HEARTBEAT, HEARTBEAT_CALLS_MAX } from './heartbeat.ts';
 import { type Result, valuesOf } from './results.ts';
+import { ROWS } from './rows.ts';
 import { median, ratioOf } from './statistics.ts';
 
 export const GUARD_RATIO_MAX = 1.15;
 export const GUARDED_ROWS = [
   ...['three-put-1', 'three-put-500'],
   ...['put-1000', 'range-1000', 'txn-put', 'lease-keepalive', 'watch-events'],
+  ...['aged-hot', 'aged-queue'],
 ];
 /**
  * The release that takes the least CPU time, 0.6.0. Beside only the newest one, small losses would
@@ -37,14 +39,15 @@ function guardCalls(name: string, result: Result): Verdict {
   return { passed, text: `${passed ? 'ok  ' : 'FAIL'} ${name}: ${text}` };
 }
 
-/** Judges the median ratio of the warm CPU time to that of each other side. */
+/** Judges the median ratio of the row's CPU time to that of each other side. */
 function guardCpuTime(name: string, result: Result): Verdict {
-  const ours = valuesOf(result, 0, 'warm.cpu');
+  const figure = ROWS.find((row) => row.name === name)?.guarded ?? 'warm.cpu';
+  const ours = valuesOf(result, 0, figure);
   const others = result.conditions.sides.slice(1);
   if (result.failure !== undefined || ours.length === 0 || others.length === 0) {
     return { passed: false, text: `FAIL ${name}: ${result.failure ?? 'no CPU times to compare'}` };
   }
-  const ratios = others.map((_, i) => ratioOf(ours, valuesOf(result, i + 1, 'warm.cpu')));
+  const ratios = others.map((_, i) => ratioOf(ours, valuesOf(result, i + 1, figure)));
   const passed = ratios.every(({ median, min }) => min > 0 && median <= GUARD_RATIO_MAX);
   const texts = ratios.map(
     ({ median, min, max }, i) =>

@@ -56,10 +56,20 @@ export async function run(
   );
 }
 
+/** Adds the user and system time that start at field `at` of /proc/PID/stat, after the name. */
+function statMs(pid: number, at: number): number {
+  const fields = readFileSync(`/proc/${pid}/stat`, 'latin1').replace(/.*\) /, '').split(' ');
+  return (Number(fields[at]) + Number(fields[at + 1])) * TICK_MS;
+}
+
 /** Of all threads, user and system. */
 export function cpuMs(pid: number): number {
-  const fields = readFileSync(`/proc/${pid}/stat`, 'latin1').replace(/.*\) /, '').split(' ');
-  return (Number(fields[11]) + Number(fields[12])) * TICK_MS;
+  return statMs(pid, 11);
+}
+
+/** The CPU time of the child processes that have exited. */
+export function childrenCpuMs(pid: number): number {
+  return statMs(pid, 13);
 }
 
 /** The peak RSS in the text of /proc/PID/status. */

@@ -45,6 +45,7 @@ export const GROUPS = [
   'watch',
   'page',
   'operations',
+  'aged',
   'faults',
   'dcs',
   'other',
@@ -59,6 +60,8 @@ export interface Row {
   readonly goals?: LoadGoals;
   /** The run exits with 1 if one of its lines misses its goal. */
   readonly mustMeetGoals?: true;
+  /** The figure that `--guard` compares. By default it is the warm CPU time of a load. */
+  readonly guarded?: string;
   /** It mostly waits, so it runs beside other such rows. */
   readonly isLight?: boolean;
   /** What replaces the reference etcd, if that lacks the feature. */

@@ -2,6 +2,7 @@
 
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import { AGED } from './aged/rows.ts';
 import { BUSY_TLS } from './busy-tls.ts';
 import { DCS } from './dcs.ts';
 import { DISCOVERY } from './discovery.ts';
@@ -90,6 +91,7 @@ async function expiryAndFailover({ side: { build } }: Site): Promise<Figures> {
 export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
   ...OPERATIONS,
+  ...AGED,
   HEARTBEAT,
   ...JOIN,
   NEIGHBOUR,

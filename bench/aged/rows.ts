@@ -1,0 +1,206 @@
+/** Rows for stores that were written in random order, compacted and restarted. */
+
+import { createWriteStream } from 'node:fs';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
+import { keyOf } from '../../src/client/kv/pairs.ts';
+import { streamMethods, unaryMethods } from '../../src/client/rpc.ts';
+import { WATCH_DEFAULTS } from '../../src/client/watch/events.ts';
+import { SortOrder, type WatchCreateRequest } from '../../src/codec/gen/etcdserverpb.ts';
+import { decodeKeyValue } from '../../src/codec/key-value.ts';
+import { referenceProgram } from '../../test/support/go-programs.mjs';
+import type { Member } from '../cluster.ts';
+import { frame, messagesOf } from '../grpc.ts';
+import { childrenCpuMs, run } from '../processes.ts';
+import { check, grouped, type Row, type Site, scaled } from '../row.ts';
+import { costLines, costOf } from './costs.ts';
+import {
+  age,
+  compact,
+  OBJECTS,
+  orderedKey,
+  putRare,
+  RARE,
+  randomKey,
+  TXN_PUTS,
+  write,
+} from './stores.ts';
+
+const SMALL = { keys: 100_000, bytes: 300 };
+const PODS = { keys: 20_000, bytes: 5000 };
+const EVENTS = { keys: 100_000, bytes: 500 };
+const HOT_PUTS = 300_000;
+const DELETED_KEYS = 50_000;
+
+function titleOf({ keys, bytes }: typeof SMALL): Row['title'] {
+  return (scale) => `${grouped(scaled(keys, scale))} keys of ${grouped(bytes)} B`;
+}
+
+async function restart(member: Member, { side }: Site): Promise<void> {
+  await member.stop('SIGTERM');
+  await member.start(side);
+}
+
+async function list({ connection }: Member, bytesMin: number): Promise<void> {
+  const bytes = await connection.responseBytes(unaryMethods.range, OBJECTS);
+  check('the list has all values', bytes > bytesMin, true);
+}
+
+/** Creates a watch, runs `change`, and checks the number of events in the first response. */
+async function watch(
+  { connection }: Member,
+  request: Partial<WatchCreateRequest>,
+  events = 1,
+  change?: () => Promise<unknown>,
+): Promise<void> {
+  const { path, encode, decode } = streamMethods.watch;
+  const stream = connection.open(path);
+  const value = { ...WATCH_DEFAULTS, ...request };
+  stream.write(frame(encode({ requestUnion: { case: 'createRequest', value } })));
+  const responses = messagesOf(stream);
+  await responses.next();
+  const [response] = await Promise.all([responses.next(), change?.()]);
+  check('events', response.value && decode(response.value).events.length, events);
+  await responses.return();
+}
+
+/** Returns the path of the snapshot. */
+async function save({ connection }: Member, { cluster }: Site): Promise<string> {
+  const { path, encode, decode } = streamMethods.snapshot;
+  async function* blobs(): AsyncGenerator<Uint8Array> {
+    const stream = connection.open(path).end(frame(encode({})));
+    for await (const message of messagesOf(stream)) yield decode(message).blob;
+  }
+  const file = join(cluster.directory, 'snapshot.db');
+  await pipeline(blobs, createWriteStream(file));
+  return file;
+}
+
+async function restoreCpuMs(file: string, { side }: Site): Promise<number> {
+  const etcdutl = side.isGo
+    ? [await referenceProgram('etcdutl')]
+    : side.etcdctl.map((word) => word.replace(/etcdctl(?=(\.js)?$)/, 'etcdutl'));
+  const before = childrenCpuMs(process.pid);
+  await run([...etcdutl, 'snapshot', 'restore', file, `--data-dir=${file}.restored`]);
+  return childrenCpuMs(process.pid) - before;
+}
+
+const small: Row = {
+  name: 'aged-small',
+  group: 'aged',
+  title: titleOf(SMALL),
+  lines: [
+    ...costLines('list-first', 'one of the first two lists', 1.5),
+    ...costLines('save', 'a snapshot', 1.5),
+  ],
+  async measure(site) {
+    const { cluster, scale } = site;
+    const keys = scaled(SMALL.keys, scale);
+    const member = await cluster.start(1);
+    await age(member, keys, SMALL.bytes);
+    await restart(member, site);
+    return {
+      ...(await costOf(cluster, 'list-first', 2, () => list(member, keys * SMALL.bytes))),
+      ...(await costOf(cluster, 'save', 2, () => save(member, site))),
+    };
+  },
+};
+
+const pods: Row = {
+  name: 'aged-pods',
+  group: 'aged',
+  title: titleOf(PODS),
+  lines: [
+    ...costLines('watch-rare', 'a quiet watch that resumes', 0.2),
+    ...costLines('compact-routine', 'a compaction with little to delete', 3),
+    ...costLines('list-again', 'the third or fourth list', 1),
+    { figure: 'restore.cpu', what: '`etcdutl snapshot restore`: CPU time, ms', goal: 1.5 },
+  ],
+  async measure(site) {
+    const { cluster, scale } = site;
+    const keys = scaled(PODS.keys, scale);
+    const member = await cluster.start(1);
+    const startRevision = await age(member, keys, PODS.bytes);
+    await putRare(member);
+    await restart(member, site);
+    const resumed = await costOf(cluster, 'watch-rare', 3, () =>
+      watch(member, { ...RARE, startRevision }),
+    );
+    const restored = await restoreCpuMs(await save(member, site), site);
+    await compact(member);
+    const compacted = await costOf(cluster, 'compact-routine', 3, () => compact(member));
+    const listAll = (): Promise<void> => list(member, keys * PODS.bytes);
+    await listAll();
+    await listAll();
+    const listed = await costOf(cluster, 'list-again', 2, listAll);
+    return { ...resumed, ...compacted, ...listed, 'restore.cpu': restored };
+  },
+};
+
+const hot: Row = {
+  name: 'aged-hot',
+  group: 'aged',
+  title: (scale) => `${grouped(scaled(HOT_PUTS, scale))} puts to ${TXN_PUTS} keys`,
+  lines: [
+    ...costLines('watch-rare', 'a quiet watch that resumes', 0.2),
+    ...costLines('resume-compacted', 'a put and a watch from it, after a compaction', 1),
+  ],
+  guarded: 'resume-compacted.cpu',
+  async measure(site) {
+    const { cluster, scale } = site;
+    const member = await cluster.start(1);
+    await write(member, scaled(HOT_PUTS, scale), 200, (index) => orderedKey(index % TXN_PUTS));
+    await putRare(member);
+    await restart(member, site);
+    const resume = (startRevision: number): Promise<void> =>
+      watch(member, { ...RARE, startRevision });
+    const resumed = await costOf(cluster, 'watch-rare', 1, () => resume(2));
+    await compact(member);
+    const putAndResume = async (): Promise<void> => resume(await putRare(member));
+    return { ...resumed, ...(await costOf(cluster, 'resume-compacted', 50, putAndResume)) };
+  },
+};
+
+const queue: Row = {
+  name: 'aged-queue',
+  group: 'aged',
+  title: (scale) => `a queue behind ${grouped(scaled(DELETED_KEYS, scale))} deleted keys`,
+  lines: costLines('job', 'putting, finding and deleting a job', 1),
+  guarded: 'job.cpu',
+  async measure(site) {
+    const deleted = scaled(DELETED_KEYS, site.scale);
+    const member = await site.cluster.start(1);
+    await write(member, deleted, 0, orderedKey);
+    await member.connection.call(unaryMethods.deleteRange, OBJECTS);
+    await restart(member, site);
+    const { connection } = member;
+    const first = { ...OBJECTS, limit: 1, sortOrder: SortOrder.ASCEND };
+    return costOf(site.cluster, 'job', 100, async (index) => {
+      const key = keyOf(orderedKey(deleted + index));
+      await connection.call(unaryMethods.put, { key });
+      const [pair] = (await connection.call(unaryMethods.range, first)).kvs;
+      check('the first job', pair && decodeKeyValue(pair).key, key);
+      await connection.call(unaryMethods.deleteRange, { key });
+    });
+  },
+};
+
+const events: Row = {
+  name: 'aged-events',
+  group: 'aged',
+  title: titleOf(EVENTS),
+  lines: costLines('delete', 'deleting them under a `prev_kv` watch'),
+  async measure(site) {
+    const keys = scaled(EVENTS.keys, site.scale);
+    const member = await site.cluster.start(1);
+    await write(member, keys, EVENTS.bytes, randomKey);
+    await restart(member, site);
+    const remove = (): Promise<unknown> =>
+      member.connection.call(unaryMethods.deleteRange, OBJECTS);
+    return costOf(site.cluster, 'delete', 1, () =>
+      watch(member, { ...OBJECTS, prevKv: true }, keys, remove),
+    );
+  },
+};
+
+export const AGED: readonly Row[] = [small, pods, hot, queue, events];
