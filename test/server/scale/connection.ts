@@ -31,11 +31,12 @@ export class Connection {
 
   /**
    * Resolves once all watches are created, on one stream. The process fails if the stream ends, a
-   * watch is cancelled, or an event is not a put.
+   * watch is cancelled, or an event is not of the `expected` type.
    */
   watch(
     requests: readonly Partial<WatchCreateRequest>[],
-    onPut: (pair: Uint8Array, watchId: number) => void,
+    onEvent: (pair: Uint8Array, watchId: number, previous: Uint8Array | null) => void,
+    expected = 'PUT',
   ): Promise<void> {
     const { path, encode, decode } = streamMethods.watch;
     let creating = requests.length;
@@ -45,9 +46,9 @@ export class Connection {
         if (canceled) throw new Error(`watch ${watchId} was cancelled`);
         if (created && --creating === 0) resolve();
         for (const event of events) {
-          const { type, pair } = eventParts(event);
-          if (type !== 'PUT') throw new Error(`watch ${watchId} received a ${type}`);
-          onPut(pair, watchId);
+          const { type, pair, previous } = eventParts(event);
+          if (type !== expected) throw new Error(`watch ${watchId} received a ${type}`);
+          onEvent(pair, watchId, previous);
         }
       };
       const end = (cause: unknown): void => {

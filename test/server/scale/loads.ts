@@ -186,7 +186,24 @@ async function bystander(_: object) {
   return { samples, missing: missing.length };
 }
 
-const LOADS = { fill, leases, connections, readers, watchers, bystander };
+/** Waits for the deletions of the keys of `fill`, in order and with their previous values. */
+async function deletions({ keys = 1, startRevision = 0 }) {
+  const connection = await Connection.open(url);
+  const request = { ...rangeOf({ prefix: 'fill/' }), prevKv: true, startRevision };
+  let seen = 0;
+  await new Promise<void>((resolve) => {
+    const onDelete = (pair: Uint8Array, _: number, previous: Uint8Array | null): void => {
+      const key = numbered('fill/', seen++);
+      if (keyOf(pair) !== key || previous === null || keyOf(previous) !== key) {
+        throw new Error(`the event of ${key} is missing or incomplete`);
+      }
+      if (seen === keys) resolve();
+    };
+    void connection.watch([request], onDelete, 'DELETE');
+  });
+}
+
+const LOADS = { fill, deletions, leases, connections, readers, watchers, bystander };
 export type Loads = typeof LOADS;
 
 const result = await LOADS[name as keyof Loads](JSON.parse(options));

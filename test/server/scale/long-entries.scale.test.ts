@@ -1,8 +1,10 @@
 // Single requests that touch very many keys. Each is one Raft entry and one revision, and must not
 // block other clients.
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { expect } from 'vitest';
-import { atScale, fill, measure, type Site } from './scale.ts';
+import { mustPost } from '../../support/post.ts';
+import { atScale, fill, isFull, measure, runLoad, type Site } from './scale.ts';
 
 const LEASE = 7;
 
@@ -62,6 +64,35 @@ atScale('100 000 keys', {}, async (site) => {
     await api.must('Lease/LeaseRevoke', { ID: LEASE });
   });
   expect([await count(site, 'fill'), await count(site, 'leased')]).toEqual(['0', '0']);
+});
+
+const WATCHED = { keys: isFull ? 1_000_000 : 100_000, together: 100, valueBytes: 500 };
+
+async function removeWatched(site: Site, what: string, remove: () => Promise<unknown>) {
+  const statuses = () =>
+    Promise.all(site.cluster.members.map((one) => mustPost(one, 'maintenance/status')));
+  const before = await statuses();
+  const startRevision = 1 + Math.max(...before.map(({ header }) => Number(header.revision)));
+  await measure(site, what, async () => {
+    await Promise.all([runLoad(site, 'deletions', { ...WATCHED, startRevision }), remove()]);
+  });
+  expect(await statuses()).toMatchObject(before.map(({ raftTerm }) => ({ raftTerm })));
+}
+
+atScale('keys under a prev_kv watch, on three members', { members: 3 }, async (site) => {
+  await fill(site, WATCHED);
+  // The call may time out although the keys are deleted.
+  await removeWatched(site, 'deleted at once', () =>
+    site.api.call('KV/DeleteRange', prefix('fill')),
+  );
+});
+
+atScale('leased keys under a prev_kv watch, on three members', { members: 3 }, async (site) => {
+  await site.api.must('Lease/LeaseGrant', { ID: LEASE, TTL: 8 });
+  const filled = fill(site, { ...WATCHED, lease: LEASE }).then(() => true);
+  do await mustPost(site.member, 'lease/keepalive', { ID: LEASE });
+  while (!(await Promise.race([filled, sleep(500)])));
+  await removeWatched(site, 'expired', async () => undefined);
 });
 
 atScale('300 values of a megabyte', {}, async (site) => {
