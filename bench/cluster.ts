@@ -6,11 +6,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { keyOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { Authority } from '../test/support/certificates.ts';
+import type { Address } from '../test/support/member-flags.ts';
 import { freePort } from '../test/support/ports.ts';
 import type { Program } from '../test/support/program.ts';
+import { Server, serversOf } from '../test/support/server.ts';
 import type { Barrier } from './barrier.ts';
 import { Connection } from './grpc.ts';
-import { cpuMs, elapsedMs, launch, peakMib } from './processes.ts';
+import { cpuMs, elapsedMs, killedAtExit, peakMib } from './processes.ts';
 import { PROFILE_HOOK, profiled } from './profile.ts';
 import type { Side } from './sides.ts';
 
@@ -33,12 +35,6 @@ export interface Place {
 
 export const LOOPBACK: Place = { address: '127.0.0.1', pollMs: 2, within: (command) => command };
 
-interface Addresses {
-  readonly place: Place;
-  readonly url: string;
-  readonly peerUrl: string;
-}
-
 export class Member {
   readonly url: string;
   /** Where it listens for its peers. */
@@ -47,21 +43,16 @@ export class Member {
   #earlierLog = '';
   /** The CA of its certificate, if it uses TLS. */
   readonly ca: string | undefined;
-  readonly #flags: readonly string[];
+  readonly #server: Server;
   readonly #profile: string | undefined;
   #running: { program: Program; connection: Connection } | undefined;
 
-  constructor(
-    { place, url, peerUrl }: Addresses,
-    flags: readonly string[],
-    profile: string | undefined,
-    ca?: string,
-  ) {
-    this.url = url;
-    this.peerUrl = peerUrl;
+  constructor(server: Server, place: Place, profile?: string, ca?: string) {
+    this.url = server.url;
+    this.peerUrl = server.peerUrl;
     this.#place = place;
     this.ca = ca;
-    this.#flags = flags;
+    this.#server = server;
     this.#profile = profile;
   }
 
@@ -86,9 +77,9 @@ export class Member {
   /** Resolves at the first acknowledged write. */
   async start({ server: [file = '', ...args], build }: Side): Promise<void> {
     const hook = this.#profile !== undefined && build !== null ? ['--import', PROFILE_HOOK] : [];
-    const command = [file, ...hook, ...args, ...this.#flags];
+    const command = [file, ...hook, ...args];
     this.#earlierLog = this.log;
-    const program = launch(this.#place.within(command), { BENCH_PROFILE: this.#profile });
+    const program = killedAtExit(this.#server.spawn([], this.#place.within(command)));
     for (const end = performance.now() + READY_MS_MAX; ; await sleep(this.#place.pollMs)) {
       this.#running?.connection.close();
       this.#running = { program, connection: new Connection(this.url, this.ca) };
@@ -162,26 +153,33 @@ export class Cluster {
     const scheme = this.#tls === undefined ? 'http' : 'https';
     const places = Array.from({ length: size }, (_, i) => this.places[i] ?? LOOPBACK);
     const peers = await Promise.all(
-      places.map(async (place) => {
+      places.map(async (place, i) => {
         const free = async (): Promise<string> =>
           `${scheme}://${place.address}:${await freePort()}`;
         const [url, peerUrl] = [await free(), await free()];
-        return { place, url, peerUrl, advertised: (await place.advertise?.(peerUrl)) ?? peerUrl };
+        const advertisedPeerUrl = (await place.advertise?.(peerUrl)) ?? peerUrl;
+        const name = `m${i}`;
+        return { name, url, peerUrl, advertisedPeerUrl, dataDir: join(this.directory, name) };
       }),
     );
-    for (const [i, peer] of peers.entries()) {
-      const { url, peerUrl, advertised } = peer;
-      const all = [
-        ...[`--name=m${i}`, `--data-dir=${join(this.directory, `m${i}`)}`],
-        ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-        ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${advertised}`],
-        `--initial-cluster=${peers.map((each, n) => `m${n}=${each.advertised}`).join(',')}`,
-        ...[`--quota-backend-bytes=${2 ** 33}`, ...(this.#tls?.flags ?? []), ...flags],
-      ];
-      this.members.push(new Member(peer, all, this.#profile, this.#tls?.ca));
+    const servers = serversOf(peers, {
+      flags: [`--quota-backend-bytes=${2 ** 33}`, ...(this.#tls?.flags ?? []), ...flags],
+      env: { BENCH_PROFILE: this.#profile },
+    });
+    for (const [i, server] of servers.entries()) {
+      this.members.push(new Member(server, places[i] ?? LOOPBACK, this.#profile, this.#tls?.ca));
     }
     await Promise.all(this.members.map((member, i) => member.start(sides[i] ?? this.#side)));
     return this.leader();
+  }
+
+  /** Returns a further member, which is not started yet. `flags` must say how it joins. */
+  add(address: Address, place: Place, flags: readonly string[]): Member {
+    const dataDir = join(this.directory, address.name);
+    const server = new Server({ ...address, dataDir, initialCluster: '', flags, env: {} });
+    const member = new Member(server, place);
+    this.members.push(member);
+    return member;
   }
 
   async leader(): Promise<Member> {

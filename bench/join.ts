@@ -1,10 +1,9 @@
 /** Rows that time a new member, from its start to being a voter. */
 
-import { join } from 'node:path';
 import { errors } from '../src/base/errors.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
-import { freePort } from '../test/support/ports.ts';
-import { Member, type Place } from './cluster.ts';
+import { freeAddress } from '../test/support/member-flags.ts';
+import type { Member, Place } from './cluster.ts';
 import { fill } from './light-loads.ts';
 import { until } from './processes.ts';
 import { check, grouped, type Row, scaled } from './row.ts';
@@ -38,20 +37,14 @@ function joinRow(name: string, isCompacted: boolean): Row {
       await fill(leader, scaled(KEYS, scale), VALUE_BYTES);
       const { connection } = leader;
       const list = async () => (await connection.call(unaryMethods.memberList, {})).members;
-      const free = async (): Promise<string> => `http://${PLACE.address}:${await freePort()}`;
-      const [url, peerUrl] = [await free(), await free()];
+      const address = await freeAddress('new');
+      const { url, peerUrl } = address;
       const entries = (await list()).map(({ name, peerUrls }) => `${name}=${peerUrls[0]}`);
       const isManual = side.isGo === true;
       const how = isManual
         ? [`--initial-cluster=${entries},new=${peerUrl}`, '--initial-cluster-state=existing']
         : [`--ext-join=${cluster.members.map((member) => member.url)}`];
-      const own = [
-        ...['--name=new', `--data-dir=${join(cluster.directory, 'new')}`],
-        ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-        ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`],
-      ];
-      const joiner = new Member({ place: PLACE, url, peerUrl }, [...own, ...how], undefined);
-      cluster.members.push(joiner);
+      const joiner = cluster.add(address, PLACE, how);
 
       const fromMs = performance.now();
       const request = { peerUrls: [peerUrl], isLearner: true };

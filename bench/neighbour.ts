@@ -9,7 +9,7 @@ import type { LeaseId, MemberId } from '../src/base/types.ts';
 import { keyOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { freePort } from '../test/support/ports.ts';
-import { type Cluster, Member, type Place, SEED } from './cluster.ts';
+import { type Cluster, type Member, type Place, SEED } from './cluster.ts';
 import { fill } from './light-loads.ts';
 import { cpuMs, inParallel, run, until } from './processes.ts';
 import { check, grouped, type Row, scaled } from './row.ts';
@@ -110,14 +110,10 @@ async function joinLast(cluster: Cluster, side: Side, inTurn: InTurn) {
   const [url, peerUrl] = [await freeUrl(), await freeUrl()];
   const entries = cluster.members.map((member, i) => `m${i}=${member.peerUrl}`);
   const flags = [
-    ...['--name=last', `--data-dir=${join(cluster.directory, 'last')}`],
-    ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
-    ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`],
     ...[`--initial-cluster=${entries},last=${peerUrl}`, '--initial-cluster-state=existing'],
     ...[`--quota-backend-bytes=${2 ** 33}`, ...FLAGS],
   ];
-  const last = new Member({ place: NICE, url, peerUrl }, flags, undefined);
-  cluster.members.push(last);
+  const last = cluster.add({ name: 'last', url, peerUrl }, NICE, flags);
   const request = { peerUrls: [peerUrl], isLearner: true };
   const { member } = await inTurn(() => connection.call(unaryMethods.memberAdd, request));
   const id: MemberId = must(member, 'a member was added').id;

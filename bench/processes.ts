@@ -20,7 +20,10 @@ const running = new Set<Program>();
 
 /** The program's environment is `env` and what `Program` passes on. */
 export function launch(command: readonly string[], env: NodeJS.ProcessEnv = {}): Program {
-  const program = new Program(command, { env });
+  return killedAtExit(new Program(command, { env }));
+}
+
+export function killedAtExit(program: Program): Program {
   const forget = (): boolean => running.delete(program);
   running.add(program);
   program.ended.then(forget, forget);

@@ -4,10 +4,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { createSecureContext, type SecureContext } from 'node:tls';
 import { Authority, type KeyPair } from '../../test/support/certificates.ts';
-import { freePort } from '../../test/support/ports.ts';
-import type { Program } from '../../test/support/program.ts';
+import { freeAddresses } from '../../test/support/member-flags.ts';
+import { type Server, serversOf } from '../../test/support/server.ts';
 import { SHIPPED_SETTINGS } from '../../test/support/shipped.ts';
-import { inParallel, launch, until } from '../processes.ts';
+import { inParallel, killedAtExit, until } from '../processes.ts';
 import type { Side } from '../sides.ts';
 import { Client } from './client.ts';
 
@@ -42,24 +42,23 @@ export function rangeOf(scope: string): object {
 
 export class Member {
   readonly port: number;
-  readonly #command: readonly string[];
+  readonly #server: Server;
   readonly #admin: Client;
-  #program: Program;
 
-  constructor(port: number, command: readonly string[], { client }: Certificates) {
-    this.port = port;
-    this.#command = command;
+  constructor(server: Server, { client }: Certificates) {
+    this.port = server.port;
+    this.#server = server;
     this.#admin = new Client(client, ADMIN_MS_MAX);
-    this.#program = launch(command, SHIPPED_SETTINGS);
+    this.start();
   }
 
   start(): void {
-    this.#program = launch(this.#command, SHIPPED_SETTINGS);
+    killedAtExit(this.#server.spawn());
   }
 
   async stop(signal: NodeJS.Signals): Promise<void> {
     this.#admin.close();
-    await this.#program.shutDown(signal, ADMIN_MS_MAX);
+    await this.#server.process.shutDown(signal, ADMIN_MS_MAX);
   }
 
   /** Rejects unless the call succeeds. */
@@ -89,26 +88,19 @@ export class Members {
   }
 
   async start(side: Side, certificates: Certificates): Promise<void> {
-    const peerPorts = [await freePort(), await freePort(), await freePort()];
-    const url = (port: number): string => `https://127.0.0.1:${port}`;
-    for (const [i, peerPort] of peerPorts.entries()) {
-      const port = await freePort();
-      const command = [
-        ...side.server,
+    const members = (await freeAddresses(3, 'https')).map((address) => ({
+      ...address,
+      dataDir: join(this.#directory, address.name),
+      flags: [
         ...certificates.flags,
-        `--name=m${i}`,
-        `--data-dir=${join(this.#directory, `m${i}`)}`,
-        `--listen-client-urls=${url(port)}`,
-        `--advertise-client-urls=${url(port)}`,
-        `--listen-peer-urls=${url(peerPort)}`,
-        `--initial-advertise-peer-urls=${url(peerPort)}`,
-        `--initial-cluster=${peerPorts.map((each, n) => `m${n}=${url(each)}`)}`,
         // Reading the log from a pipe would take the load generator's time.
-        `--log-outputs=${join(this.#directory, `m${i}.log`)}`,
+        `--log-outputs=${join(this.#directory, `${address.name}.log`)}`,
         // The low cost only shortens the setup. The nodes' users get `HASH`.
         '--bcrypt-cost=4',
-      ];
-      this.all.push(new Member(port, command, certificates));
+      ],
+    }));
+    for (const server of serversOf(members, { command: side.server, env: SHIPPED_SETTINGS })) {
+      this.all.push(new Member(server, certificates));
     }
     for (const member of this.all) await until('a member starts', () => member.responds());
   }

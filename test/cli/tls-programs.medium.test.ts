@@ -10,7 +10,7 @@ import { DISABLED_BY } from '../support/disabled-pem.ts';
 import { freeUrl } from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 
 const ca = new Authority();
 const own = ca.issue();

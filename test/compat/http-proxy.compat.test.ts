@@ -11,7 +11,7 @@ import { referenceProgram } from '../support/go-programs.mjs';
 import { PROXIED_HOST, startHttpProxy } from '../support/http-proxy.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import { findBinaries } from './binaries.ts';
 
 const { node, go, ctls } = await findBinaries();

@@ -7,7 +7,7 @@ import { newPath, utl } from '../cli/etcdutl/support.ts';
 import { tool } from '../storage/member.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { builtRelease, NEWEST_RELEASE, RELEASES } from '../support/releases.mjs';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import { v2 } from '../support/v2.ts';
 
 async function backup(): Promise<string> {

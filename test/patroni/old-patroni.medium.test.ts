@@ -4,7 +4,7 @@ import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { runCommand } from '../support/command.ts';
 import { mustPost, postText } from '../support/post.ts';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 
 const ROOT = { name: 'root', password: 'secret' };
 const LEASE = { ID: 7, TTL: 600 };

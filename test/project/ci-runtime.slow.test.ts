@@ -1,8 +1,8 @@
 // CI must run members as the packages do. Expects a fresh build.
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { testServer } from '../support/server.ts';
 import { SHIPPED_SETTINGS } from '../support/shipped.ts';
+import { testServer } from '../support/test-server.ts';
 
 it.runIf(process.env['CI_TAG'])(
   'CI runs members on the pinned Node version, with the memory settings of the released executable',

@@ -5,7 +5,8 @@ import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { freeUrl } from '../support/member-flags.ts';
 import { IS_POSIX } from '../support/posix.ts';
 import { Program } from '../support/program.ts';
-import { type Server, THIS_BUILD, testServer } from '../support/server.ts';
+import { type Server, THIS_BUILD } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 
 const READY = 'successfully notified init daemon';
 

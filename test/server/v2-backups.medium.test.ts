@@ -6,7 +6,7 @@ import { must } from '../../src/base/assert.ts';
 import { utl } from '../cli/etcdutl/support.ts';
 import { cluster, type Node, newNodes, root } from '../storage/nodes.ts';
 import type { Program } from '../support/program.ts';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import { v2 } from '../support/v2.ts';
 
 const V2 = { enableV2: true, bcryptCost: 4 };

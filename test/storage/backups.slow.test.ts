@@ -8,7 +8,8 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
-import { THIS_BUILD, testServer } from '../support/server.ts';
+import { THIS_BUILD } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import { PROJECT, startMember, tool } from './member.ts';
 
 const MIB = 1024 * 1024;

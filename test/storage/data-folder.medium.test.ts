@@ -4,7 +4,8 @@ import { chmod, mkdir, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
 import { IS_POSIX } from '../support/posix.ts';
-import { type Server, testServer } from '../support/server.ts';
+import type { Server } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 
 const READY = 'successfully notified init daemon';
 const ADVICE =

@@ -5,8 +5,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { postJson } from '../support/post.ts';
-import { THIS_BUILD, testServer } from '../support/server.ts';
+import { THIS_BUILD } from '../support/server.ts';
 import { SlowDisk } from '../support/slow-disk.ts';
+import { testServer } from '../support/test-server.ts';
 
 const KEY = btoa('k');
 const inTime = () => ({ signal: AbortSignal.timeout(20_000) });

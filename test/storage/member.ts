@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { type CallOptions, connect, type EtcdClient } from '../../src/index.ts';
 import type { Program } from '../support/program.ts';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import type { Node } from './nodes.ts';
 import { noise } from './rows.ts';
 

@@ -14,7 +14,7 @@ import { seededRandom } from '../../src/platform/random.ts';
 import { StateMachine } from '../../src/replica/apply/state-machine.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { builtRelease } from '../support/releases.mjs';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import { DAMAGES, KINDS, pick } from './damages.ts';
 import { enableAuth, live, ROOT, removeLearners, wholeState } from './histories.ts';
 import {

@@ -2,8 +2,8 @@
 // finds their leader and stops them. test/cluster/support/cluster.ts extends it with links that can
 // be cut and with membership changes.
 import { Api, headerOf } from '../cluster/support/api.ts';
-import { type Address, initialClusterOf } from './member-flags.ts';
-import { closeAll, Server, type ServerOptions } from './server.ts';
+import type { Address } from './member-flags.ts';
+import { closeAll, type Server, type ServerOptions, serversOf } from './server.ts';
 import { until } from './until.ts';
 
 const PROBE_MS_MAX = 1_000;
@@ -24,10 +24,7 @@ export class ProcessCluster<Member extends Server = Server> {
   /** A cluster of these members, which is not started yet. All of them get the `shared` options. */
   static of(members: readonly (Address & ServerOptions)[], shared: ServerOptions = {}) {
     const cluster = new ProcessCluster();
-    const initialCluster = initialClusterOf(members);
-    for (const member of members) {
-      cluster.members.push(cluster.own(new Server({ initialCluster, ...shared, ...member })));
-    }
+    for (const server of serversOf(members, shared)) cluster.members.push(cluster.own(server));
     return cluster;
   }
 

@@ -5,7 +5,8 @@ import { withCluster } from '../cluster/support/cluster.ts';
 import { freeAddresses } from './member-flags.ts';
 import { ProcessCluster } from './process-cluster.ts';
 import { Program } from './program.ts';
-import { Server, THIS_BUILD, testServer } from './server.ts';
+import { Server, THIS_BUILD } from './server.ts';
+import { testServer } from './test-server.ts';
 
 const LINE = '{"level":"error","msg":"unexpected error","where":"planted"}';
 const FAILURE = /^1 unexpected errors:\n.*planted/;

@@ -5,9 +5,14 @@ import { mkdtempSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { type Address, freeAddress, type MemberSettings, memberFlags } from './member-flags.ts';
+import {
+  type Address,
+  freeAddress,
+  initialClusterOf,
+  type MemberSettings,
+  memberFlags,
+} from './member-flags.ts';
 import { childEnv, type Ending, Program, type ProgramOptions } from './program.ts';
 import { until } from './until.ts';
 
@@ -208,9 +213,11 @@ export async function closeAll(servers: readonly Server[]): Promise<void> {
   await Promise.all(closing);
 }
 
-/** A server that is not started yet, by default on free ports. It is closed after the test. */
-export async function testServer(options: ServerOptions = {}): Promise<Server> {
-  const server = new Server({ ...(await freeAddress()), ...options });
-  onTestFinished(() => server.close('SIGKILL'));
-  return server;
+/** The members of a new cluster, which are not started yet. All of them get the `shared` options. */
+export function serversOf(
+  members: readonly (Address & ServerOptions)[],
+  shared: ServerOptions = {},
+): Server[] {
+  const initialCluster = initialClusterOf(members);
+  return members.map((member) => new Server({ initialCluster, ...shared, ...member }));
 }

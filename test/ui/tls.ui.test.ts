@@ -10,7 +10,7 @@ import { connect } from '../../src/client/client.ts';
 import { Authority } from '../support/certificates.ts';
 import { freeUrl } from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
-import { testServer } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 import { launch } from './browser.ts';
 
 it('the web UI works over TLS, even if --cors lists only other origins', async () => {

@@ -1,7 +1,8 @@
 // A member process under a memory limit that the kernel enforces. Expects a fresh build, unless
 // ETCD_NODE_CMD selects another server, such as Go's etcd.
 import { onTestFinished } from 'vitest';
-import { type Server, THIS_BUILD, testServer } from '../../support/server.ts';
+import { type Server, THIS_BUILD } from '../../support/server.ts';
+import { testServer } from '../../support/test-server.ts';
 import { MemoryGroup } from './memory-group.ts';
 
 export const CAN_LIMIT = process.platform === 'linux' && process.getuid?.() === 0;

@@ -11,7 +11,7 @@ import type { Slots } from '../../../src/server/services/slots.ts';
 import { referenceProgram } from '../../support/go-programs.mjs';
 import { startProxy } from '../../support/proxies.ts';
 import { newAccount } from '../../support/response-memory.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer } from '../../support/test-server.ts';
 import { LARGE_BYTES, laterFor, type Member, startMember, until, withLimits } from './member.ts';
 import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
 

@@ -7,7 +7,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { KV } from '../../../src/codec/gen/methods.ts';
-import { THIS_BUILD, testServer } from '../../support/server.ts';
+import { THIS_BUILD } from '../../support/server.ts';
+import { testServer } from '../../support/test-server.ts';
 import { v2 } from '../../support/v2.ts';
 import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
 

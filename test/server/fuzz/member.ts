@@ -7,14 +7,10 @@ import { getPriority, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Authority } from '../../support/certificates.ts';
-import {
-  type Address,
-  freeAddress,
-  initialClusterOf,
-  memberFlags,
-} from '../../support/member-flags.ts';
+import { type Address, freeAddress, initialClusterOf } from '../../support/member-flags.ts';
 import { freePort } from '../../support/ports.ts';
-import { Program } from '../../support/program.ts';
+import type { Program } from '../../support/program.ts';
+import { Server, type ServerOptions } from '../../support/server.ts';
 import { longestTurn, type Turns } from '../../support/turns.ts';
 import { pause } from './wire.ts';
 
@@ -42,7 +38,8 @@ export class Member {
   #end: string | null = null;
 
   /** `dir` gets the log and the event loop measurements. */
-  constructor(command: readonly string[], { name, url, peerUrl }: Address, dir: string) {
+  constructor(command: readonly string[], options: Address & ServerOptions, dir: string) {
+    const { name, url, peerUrl } = options;
     this.clientPort = Number(new URL(url).port);
     this.peerPort = Number(new URL(peerUrl).port);
     this.#turns = dir;
@@ -51,7 +48,7 @@ export class Member {
     const own = getPriority();
     const words = own > 0 ? ['nice', '-n', `${-own}`, ...command] : command;
     const log = openSync(this.#logPath, 'a');
-    this.#child = new Program(words, { env: { TURNS: dir }, writeTo: log });
+    this.#child = new Server({ ...options, env: { TURNS: dir }, writeTo: log }).spawn([], words);
     closeSync(log);
     void this.#child.ended.then(({ code, signal }) => {
       this.#end = `${code ?? signal}`;
@@ -155,7 +152,7 @@ export async function startSite(options: SiteOptions): Promise<Site> {
   const tls = isTls ? tlsFlags(dir) : [];
   const members = addresses.map((address) => {
     const { name } = address;
-    const settings = memberFlags({ ...address, dataDir: join(dir, name), initialCluster });
+    const settings = { ...address, dataDir: join(dir, name), initialCluster };
     const hooks = ['test/support/turns.mjs', 'test/server/fuzz/memory.mjs'];
     const imports = hooks.flatMap((hook) => ['--import', pathToFileURL(join(root, hook)).href]);
     const node = [process.execPath, '--no-warnings', '--expose-gc', ...imports];
@@ -164,8 +161,7 @@ export async function startSite(options: SiteOptions): Promise<Site> {
         ? ['--log-level=warn']
         : observabilityFlags(join(dir, `${name}.audit`), collector);
     const program = [...node, join(root, 'dist/etcd.js')];
-    const command = [...program, ...settings, ...tls, ...watched, ...flags];
-    return new Member(command, address, dir);
+    return new Member(program, { ...settings, flags: [...tls, ...watched, ...flags] }, dir);
   });
   return {
     members,

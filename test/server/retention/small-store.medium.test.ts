@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { connect } from '../../../src/index.ts';
 import { postText } from '../../support/post.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer } from '../../support/test-server.ts';
 
 const KEYS = 200;
 /** If each put pinned a slab of Node 26's Buffer pool, these would add 94 MiB. */
