@@ -264,8 +264,8 @@ function encodeField(message, field) {
         `for (const item of ${access}) w.${kind.write}(item);`,
         'w.close(start);',
       ]);
-    // Stored pairs may be hundreds of thousands, so the writer may put them off.
-    if (ENCODED.has(fullName(field.resolvedType ?? message))) {
+    // Pairs and a lease's keys may be hundreds of thousands, so the writer may put them off.
+    if (kind.write === 'key' || ENCODED.has(fullName(field.resolvedType ?? message))) {
       return [`  w.encoded(${tag}, ${access});`];
     }
     return block(`for (const item of ${access})`, body('item'));

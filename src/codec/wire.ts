@@ -344,6 +344,9 @@ const STEP_BYTES = 256 * 1024;
 /** Values of at least this size bypass the writer's buffer, so that they are copied only once. */
 const DEFERRED_BYTES_MIN = 64 * 1024;
 
+/** An item of a list: an encoded message, or a key. */
+type Item = Uint8Array | Key;
+
 /** Items of a list, or a long value, that are inserted when the message is complete. */
 interface Deferred {
   /** The offset in the writer's buffer at which the items belong. */
@@ -352,7 +355,7 @@ interface Deferred {
    * The tag to write before each list item. Null for a single value, whose tag is in the buffer.
    */
   readonly tag: number | null;
-  readonly items: readonly Uint8Array[];
+  readonly items: readonly Item[];
   readonly from: number;
   /** The encoded size of the items, including the tags and lengths still to be written. */
   readonly bytes: number;
@@ -383,19 +386,20 @@ function* assembled(written: Uint8Array, deferred: readonly Deferred[]): Steps<P
 }
 
 /** Encodes list items into `parts`. A long item gets its own part, and short items share parts. */
-function* listed(parts: Uint8Array[], tag: number, items: readonly Uint8Array[]): Steps<void> {
+function* listed(parts: Uint8Array[], tag: number, items: readonly Item[]): Steps<void> {
   const packed = new Writer();
   let stepBytes = 0;
   for (const item of items) {
     packed.uint32(tag);
+    const bytes = typeof item === 'string' ? Buffer.from(item, 'latin1') : item;
     packed.uint32(item.length);
     const isLong = item.length >= limits.sharedPieceBytesMin;
-    if (!isLong) packed.raw(item);
+    if (!isLong) packed.raw(bytes);
     stepBytes += item.length;
     if (!isLong && stepBytes < STEP_BYTES) continue;
     parts.push(packed.finish());
     packed.reset();
-    if (isLong) parts.push(detached(item));
+    if (isLong) parts.push(detached(bytes));
     if (stepBytes < STEP_BYTES) continue;
     stepBytes = 0;
     yield;
@@ -565,22 +569,24 @@ export class Writer {
     this.#pos += value.length;
   }
 
-  /** Writes a repeated field of messages that are already encoded. */
-  encoded(tag: number, items: readonly Uint8Array[]): void {
+  /** Writes a repeated field of keys, or of messages that are already encoded. */
+  encoded(tag: number, items: readonly Item[]): void {
     for (let i = 0; i < items.length; i++) {
       if (this.length >= WHOLE_BYTES_MAX) {
         this.#deferItems(tag, items, i);
         return;
       }
       this.uint32(tag);
-      this.bytes(items[i] as Uint8Array);
+      const item = items[i] as Item;
+      if (typeof item === 'string') this.key(item);
+      else this.bytes(item);
     }
   }
 
-  #deferItems(tag: number, items: readonly Uint8Array[], from: number): void {
+  #deferItems(tag: number, items: readonly Item[], from: number): void {
     let bytes = 0;
     for (let i = from; i < items.length; i++) {
-      const { length } = items[i] as Uint8Array;
+      const { length } = items[i] as Item;
       bytes += varintBytes(tag) + varintBytes(length) + length;
     }
     this.#defer({ at: this.#pos, tag, items, from, bytes });

@@ -11,6 +11,7 @@ import { keyOf } from '../../src/codec/key-value.ts';
 import { Reader, Writer } from '../../src/codec/wire.ts';
 import { connect, type Etcd, op, startEtcd } from '../../src/index.ts';
 import { KvStore } from '../../src/mvcc/store.ts';
+import { mustPost } from '../support/post.ts';
 import { startProxy } from '../support/proxies.ts';
 
 // A turn ends after one step, however fast the machine is.
@@ -189,4 +190,19 @@ it("a user's permission on a lease's keys is checked once for a request, over ma
   await expect(app.rpc.leaseTimeToLive({ id, keys: true })).rejects.toThrow('permission denied');
   await expect(app.rpc.leaseRevoke({ id })).rejects.toThrow('permission denied');
   expect(most()).toBeLessThan(count / 2);
+});
+
+it("a lease's keys are encoded over many turns, for gRPC and the gateway", async () => {
+  await using etcd = await startEtcd({ callLogSize: 0 });
+  const { id } = await etcd.client.rpc.leaseGrant({ ttl: 1000 });
+  const keys = Array.from({ length: 4000 }, (_, i) => `${i}`.padEnd(i % 100 ? 500 : 5000, '.'));
+  await Promise.all(keys.map((key) => etcd.client.put(key, '', { lease: id })));
+  await using client = connect(etcd.clientUrls);
+  onTestFinished(() => void vi.restoreAllMocks());
+  const most = perTurn(vi.spyOn(Writer.prototype, 'uint32').mock);
+  expect((await client.rpc.leaseTimeToLive({ id, keys: true })).keys).toEqual(keys);
+  const json = await mustPost(etcd, 'lease/timetolive', { ID: `${id}`, keys: true });
+  expect(json.keys.map(atob)).toEqual(keys);
+  // Each key has a tag and a length.
+  expect(most()).toBeLessThan(keys.length);
 });

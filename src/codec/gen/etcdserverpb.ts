@@ -2353,10 +2353,7 @@ export function encodeLeaseTimeToLiveResponse(w: Writer, m: LeaseTimeToLiveRespo
     w.uint32(32);
     w.int64(m.grantedTtl);
   }
-  for (const item of m.keys) {
-    w.uint32(42);
-    w.key(item);
-  }
+  w.encoded(42, m.keys);
 }
 
 export interface LeaseLeasesRequest {
