@@ -57,6 +57,7 @@ const READMES = {
   'README-etcdctl.md': 'docs/etcdctl.md',
   'Documentation/install.md': 'docs/install.md',
   'Documentation/migrating.md': 'docs/migrating.md',
+  'Documentation/upgrading.md': 'docs/upgrading.md',
   'Documentation/flags.md': 'docs/flags.md',
   'Documentation/compat.md': 'docs/compat.md',
 };
@@ -278,6 +279,7 @@ function stageDocs(tree) {
   put(join(ROOT, 'dist/licenses.txt'), join(doc, 'licenses.txt'));
   put(join(ROOT, 'docs/compat.md'), join(doc, 'compat.md'));
   put(join(ROOT, 'docs/migrating.md'), join(doc, 'migrating.md'));
+  put(join(ROOT, 'docs/upgrading.md'), join(doc, 'upgrading.md'));
 }
 
 function isNeeded(path) {
