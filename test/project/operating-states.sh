@@ -3,7 +3,7 @@
 QUOTA=2097152
 server=dist/etcd.js
 check=:
-pending=8
+pending=9
 
 function etcd-node { exec node "$server" "$@"; }
 crash() { kill -KILL $(cat $1.pid); wait $(cat $1.pid) || true; }
@@ -20,6 +20,7 @@ section() {
     'Replacing a failed member') crash s3; check=after_replacement ;;
     'Replacing a member by hand') crash s1; check=after_replacement ;;
     'Recovering from a NOSPACE alarm') before_nospace; check=after_nospace ;;
+    'Resetting the root password') before_reset; check=after_reset ;;
     'Restoring a backup') check=after_restore ;;
     'Scheduled backups') check=after_scheduled_backup ;;
     'Recovering from lost quorum') crash s2; crash s3; check=after_lost_quorum ;;
@@ -75,6 +76,19 @@ after_nospace() {
   [ ${#sizes[@]} = 3 ]
   for size in "${sizes[@]}"; do [ $size -lt $((QUOTA / 10)) ]; done
   etcdctl put /filler ''
+}
+
+before_reset() {
+  echo forgotten | etcdctl user passwd root --interactive=false
+  etcdctl user list 2>&1 | grep 'authentication failed'
+  cp s1.yml original.yml
+  NEW_PASSWORD=secret
+}
+
+after_reset() {
+  cmp s1.yml original.yml
+  for n in 1 2 3; do ETCDCTL_ENDPOINTS=https://127.0.0.$n:2379 expect_value /app/greeting hello; done
+  ETCDCTL_USER=root:forgotten etcdctl user list 2>&1 | grep 'authentication failed'
 }
 
 # s3 returns with its old data, and with a higher term than the restored members have.

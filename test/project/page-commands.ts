@@ -20,7 +20,7 @@ function onMember(n: string, commands: string): string {
     .replaceAll('/etc/etcd/etcd.conf.yml', `s${n}.yml`)
     .replace(/\/var\/lib\/etcd\/(?:default\.)?/g, `s${n}.`)
     .replace(/--name s1 (\S+ https:\/\/[\d.]+\.)1:/, (_, url) => `--name s${n} ${url}${n}:`)
-    .replace('chown -R etcd:', 'chown -R $(id -u)');
+    .replace(/(?<=chown (?:-R )?)etcd:/, '$(id -u)');
 }
 
 /**

@@ -108,6 +108,37 @@ describe('the shell commands succeed and print the documented output in', () => 
   }
 });
 
+it('the steps for a lost root password also work on a single member without TLS', {
+  timeout: PAGE_MS_MAX,
+  tags: 'ci-long',
+}, async () => {
+  const sections = onOneMachine(read('docs/recovery.md')).split(/^(?=## )/m);
+  const steps = sections.filter((text) => text.startsWith('## Resetting the root password'));
+  const directory = await pageDirectory();
+  await linkPrograms(join(directory, 'bin'));
+  const script = `PATH=$PWD/bin:$PATH
+cat >s1.yml <<END
+listen-client-urls: http://127.0.0.1:2379
+client-transport-security:
+  # A block of several lines must be replaced whole.
+  client-cert-auth: false
+advertise-client-urls: http://127.0.0.1:2379
+listen-peer-urls: http://127.0.0.1:2380
+END
+start() { etcd-node --config-file s1.yml & member=$!; }
+stop() { kill $member; wait $member || true; }
+export ETCDCTL_ENDPOINTS=127.0.0.1:2379 ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
+start
+etcdctl put key kept
+etcdctl user add root:forgotten
+etcdctl auth enable
+NEW_PASSWORD=new
+${scriptOf(steps.join(''))}
+etcdctl --user root:new get key
+etcdctl --user root:forgotten get key 2>&1 | grep 'authentication failed'`;
+  expect(await runScript(script, directory)).toContain('key\nkept\n');
+});
+
 it('the runner of documented commands detects a failing command, and wrong or misordered output', async () => {
   const step = (kind: string, text: string) =>
     `1. A step\n\n   \`\`\`${kind}\n   ${text}\n   \`\`\`\n`;
