@@ -11,6 +11,7 @@ import {
   summaryTable,
   type TrialResult,
   trialRow,
+  trialsTable,
   withTables,
 } from './reconnect/series.ts';
 import { EVENTS, type Event, type Outcome, runTrial } from './reconnect/trial.ts';
@@ -105,6 +106,11 @@ describe("the reconnect benchmark's report", () => {
       expect(summaryTable([good, { ...good, ...other }])).toContain(`| ${cell} |`);
     },
   );
+
+  it('lists the newer of two releases first', () => {
+    const results = ['etcd-node 0.9.0', 'etcd-node 0.10.0'].map((side) => ({ ...good, side }));
+    expect(trialsTable(results)).toMatch(/0\.10\.0.*0\.9\.0/s);
+  });
 
   it('marks a trial in which the load generator was the bottleneck', () => {
     expect(trialRow(good)).not.toContain('generator');

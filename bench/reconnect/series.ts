@@ -1,5 +1,6 @@
 /** Chooses the fleet sizes of a series of trials, and turns their results into tables. */
 
+import { compareVersions } from '../../test/support/versions.ts';
 import { grouped } from '../row.ts';
 import { CONNECT_MS } from './client.ts';
 import type { Outcome } from './trial.ts';
@@ -99,7 +100,8 @@ export function summaryTable(results: readonly TrialResult[]): string {
 
 export function trialsTable(results: readonly TrialResult[]): string {
   const sorted = results.toSorted(
-    (a, b) => a.event.localeCompare(b.event) || b.side.localeCompare(a.side) || a.nodes - b.nodes,
+    (a, b) =>
+      a.event.localeCompare(b.event) || compareVersions(b.side, a.side) || a.nodes - b.nodes,
   );
   return [TRIALS_HEAD, ...sorted.map(trialRow)].join('\n');
 }

@@ -29,6 +29,7 @@ describe('versions', () => {
     expect(version.clusterVersionProblem('')).toBeNull();
     const refused = 'invalid downgrade; server version is lower than determined cluster version';
     expect(version.clusterVersionProblem('3.8.0')).toBe(refused);
+    expect(version.clusterVersionProblem('3.10.0')).toBe(refused);
     expect(version.clusterVersionProblem('4.0.0')).toBe(refused);
   });
 });

@@ -6,6 +6,7 @@ import { execFile } from 'node:child_process';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { findBinaries, nodeCommand } from '../../compat/binaries.ts';
+import { compareVersions } from '../../support/versions.ts';
 
 const run = promisify(execFile);
 
@@ -35,7 +36,7 @@ export async function findPrograms(): Promise<Programs> {
   };
   for (const { server } of restorers) await add([server]);
   if (go !== null) await add(go);
-  const others = [...found.values()].sort((a, b) => (a.version < b.version ? -1 : 1));
+  const others = [...found.values()].sort((a, b) => compareVersions(a.version, b.version));
   const [script = '', ...rest] = nodeCommand().toReversed();
   await add([...rest.toReversed(), resolve(script)], 'ours');
   const { CLUSTER_PROGRAM, CLUSTER_OTHER } = process.env;
