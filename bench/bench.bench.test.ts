@@ -249,7 +249,7 @@ describe('the regression guard', () => {
   it('fails release 0.8.0 for making too many function calls per heartbeat', {
     timeout: 120_000,
   }, async () => {
-    const dist = `--dist=${await builtRelease('b4a94408')}`;
+    const dist = `--dist=${await builtRelease('0.8.0')}`;
     await expect(
       bench('--guard', '--rows=heartbeat', '--against=none', dist),
     ).rejects.toMatchObject({

@@ -16,10 +16,10 @@ export const GUARDED_ROWS = [
   ...['aged-hot', 'aged-queue'],
 ];
 /**
- * The release that takes the least CPU time, 0.6.0. Beside only the newest one, small losses would
+ * The release that takes the least CPU time. Beside only the newest one, small losses would
  * add up. Running all releases at once would overload two cores, which distorts the ratios.
  */
-const BEST_RELEASE = '91097d9b';
+const BEST_RELEASE = '0.6.0';
 export const GUARD_RELEASES = [...new Set([BEST_RELEASE, NEWEST_RELEASE])];
 
 interface Verdict {

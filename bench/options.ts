@@ -19,7 +19,7 @@ export const HELP = `Usage: npm run bench -- [options]
   --node PATH     the Node that runs etcd-node (default: this one)
   --dist DIR      the build, deb or archive to measure (default: this checkout's build)
   --executable    builds and measures this checkout's executable; --node must be its version
-  --against A,B   what to compare with: etcd (default), none, a commit, or anything that --dist takes
+  --against A,B   what to compare with: etcd (default), none, a release, a commit, or anything that --dist takes
   --profile DIR   writes CPU profiles of the measured build, which slows it
   --out FILE      saves every round, and keeps the file's other rows
   --resume        keeps the rounds in that file, and measures the missing ones

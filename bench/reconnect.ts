@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { rsaKeys } from '../test/support/certificates.ts';
+import { RELEASES } from '../test/support/releases.mjs';
 import { OWN_DIST } from './options.ts';
 import { runDirectory } from './processes.ts';
 import { issueCertificates } from './reconnect/members.ts';
@@ -21,7 +22,6 @@ import { EVENTS, runTrial } from './reconnect/trial.ts';
 import { machine, syncMs } from './results.ts';
 import { buildSide, otherSide, ownCommit, type Side } from './sides.ts';
 
-const RELEASE_0_8 = 'b4a94408';
 const LOOP_WAIT_MS = 10_000;
 
 const HELP = `Usage: npm run bench -- reconnect [options]
@@ -59,8 +59,8 @@ function positive(name: 'first' | 'max' | 'min' | 'limit'): number {
 
 async function sideNamed(name: string): Promise<Side> {
   if (name === 'ours') return buildSide('etcd-node', OWN_DIST, process.execPath);
-  if (name !== '0.8.0') return otherSide(name, process.execPath);
-  return { ...(await otherSide(RELEASE_0_8, process.execPath)), label: 'etcd-node 0.8.0' };
+  const side = await otherSide(name, process.execPath);
+  return RELEASES.includes(name) ? { ...side, label: `etcd-node ${name}` } : side;
 }
 
 async function measure(): Promise<void> {

@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import { referenceProgram } from '../test/support/go-programs.mjs';
-import { builtRelease } from '../test/support/releases.mjs';
+import { builtRelease, RELEASES } from '../test/support/releases.mjs';
 import { PRINT_STATUS, peakMib, run } from './processes.ts';
 
 export interface Side {
@@ -105,12 +105,13 @@ export async function etcdSide(server: string, etcdctl: string): Promise<Side> {
   };
 }
 
-/** `name` is `etcd`, a directory with a build, a deb, an archive or a commit. */
+/** `name` is `etcd`, a directory with a build, a deb, an archive, a released version or a commit. */
 export async function otherSide(name: string, node: string): Promise<Side> {
   if (name === 'etcd') {
     return etcdSide(await referenceProgram('etcd'), await referenceProgram('etcdctl'));
   }
   if (existsSync(name)) return buildSide(name, name, node);
+  if (RELEASES.includes(name)) return buildSide(name, await builtRelease(name), node);
   // Builds are cached by name, and a branch moves.
   const commit = await git('rev-parse', '--verify', '--short=7', `${name}^{commit}`).catch(() => {
     throw new Error(`--against: ${name} is not "etcd", a directory or a commit`);

@@ -14,7 +14,7 @@ const { tested, others, ctl } = await findPrograms();
 const released = {
   ...tested,
   label: 'etcd-node 0.5.0',
-  command: [process.execPath, `${await builtRelease('475e55d')}/dist/etcd.js`],
+  command: [process.execPath, `${await builtRelease('0.5.0')}/dist/etcd.js`],
 };
 const WAITS = 'a quorum of the other members, because it has lost its WAL';
 const key = Buffer.from('k');

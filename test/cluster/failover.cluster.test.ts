@@ -109,7 +109,7 @@ describe('the clients of followers', ALONE, () => {
   it('get an unknown outcome for writes forwarded to a lost 0.4.0 leader', {
     tags: 'ci-long',
   }, async () => {
-    const command = [process.execPath, `${await builtRelease('6dedf14')}/dist/etcd.js`];
+    const command = [process.execPath, `${await builtRelease('0.4.0')}/dist/etcd.js`];
     await expectUnknownOutcome({ ...tested, label: 'etcd-node 0.4.0', command });
   });
 

@@ -102,7 +102,7 @@ function startOn(dataDir: string): Promise<unknown> {
   return promisify(execFile)(process.execPath, args, { env: { PATH: dataDir }, timeout: 30_000 });
 }
 
-it.for(['50064bc', NEWEST_RELEASE] as const)(
+it.for(['0.2.0', NEWEST_RELEASE] as const)(
   'a cluster loses no data in a rolling upgrade from release %s',
   SLOW,
   async (release) => {

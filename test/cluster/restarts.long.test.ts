@@ -16,7 +16,7 @@ const { tested, others, ctl } = await findPrograms();
 const released = {
   ...tested,
   label: 'etcd-node 0.6.0',
-  command: [process.execPath, `${await builtRelease('91097d9b')}/dist/etcd.js`],
+  command: [process.execPath, `${await builtRelease('0.6.0')}/dist/etcd.js`],
 };
 
 /** Writes 40 keys, sometimes deletes all, and compacts at or near the head, often at a tombstone. */

@@ -236,8 +236,8 @@ it('v2 writes are refused while an etcd 3.7 member is present, which can join de
   }));
 
 it('v2 writes are accepted once all members are upgraded, and a member that missed some refuses v2 reads', async () => {
-  const command = ['node', join(await builtRelease('50064bc'), 'dist/etcd.js')];
-  const older = { ...tested, label: '50064bc', command };
+  const command = ['node', join(await builtRelease('0.2.0'), 'dist/etcd.js')];
+  const older = { ...tested, label: '0.2.0', command };
   await withCluster(options, async (cluster) => {
     await cluster.bootstrap([ours, older, older]);
     const first = memberOf(cluster, 0);

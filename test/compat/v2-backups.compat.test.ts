@@ -43,27 +43,27 @@ it("Go's etcd serves a backup with v2 data, and its snapshots do not revive the 
   await expectOnlyV3(again);
 });
 
-async function restoredBy(commit: string): Promise<string> {
+async function restoredBy(version: string): Promise<string> {
   const dataDir = newPath();
   const args = ['snapshot', 'restore', await backup(), '--data-dir', dataDir];
-  await tool('etcdutl', args, await builtRelease(commit));
+  await tool('etcdutl', args, await builtRelease(version));
   return dataDir;
 }
 
-const FIRST_WITH_V2 = RELEASES.indexOf('475e55d');
+const FIRST_WITH_V2 = RELEASES.indexOf('0.5.0');
 
 it.each(RELEASES.slice(0, FIRST_WITH_V2))(
   'release %s restores only the v3 keys of a backup with v2 data',
   { tags: 'ci-long' },
-  async (commit) => {
-    await expectOnlyV3(await restoredBy(commit));
+  async (version) => {
+    await expectOnlyV3(await restoredBy(version));
   },
 );
 
-for (const commit of RELEASES.slice(FIRST_WITH_V2)) {
-  const tags = commit === NEWEST_RELEASE ? [] : ['ci-long'];
-  it(`release ${commit} restores a backup with its v2 data`, { tags }, async () => {
-    await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(commit) });
+for (const version of RELEASES.slice(FIRST_WITH_V2)) {
+  const tags = version === NEWEST_RELEASE ? [] : ['ci-long'];
+  it(`release ${version} restores a backup with its v2 data`, { tags }, async () => {
+    await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(version) });
     expect(await etcd.dump()).toEqual({ three: '3' });
     const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');
     expect(JSON.parse(text)).toMatchObject({ node: { value: 'only-in-v2' } });

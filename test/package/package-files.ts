@@ -5,7 +5,7 @@ import manifest from '../../package.json' with { type: 'json' };
 import pinned from '../../packaging/node.json' with { type: 'json' };
 import { must } from '../../src/base/assert.ts';
 import { cached } from '../support/cache.mjs';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, commitOf } from '../support/releases.mjs';
 import { run } from './installation.ts';
 
 /** The full version of this build's deb and RPM. */
@@ -16,14 +16,17 @@ export const APT = 'apt-get --yes -o Dpkg::Use-Pty=0';
 export const RPM = 'rpm --nodeps';
 
 /** The last release whose packages neither kept a replaced member nor obeyed policy-rc.d. */
-export const RELEASE_0_7 = 'd14580e0';
+export const RELEASE_0_7 = '0.7.0';
 
 /** The packages of a release, made by its own script. */
-export async function packagesOf(commit: string): Promise<Record<'deb' | 'rpm', string>> {
-  const checkout = await builtRelease(commit);
-  const directory = await cached(`etcd-node-release-packages/${commit}`, async (path) => {
-    await run([process.execPath, 'scripts/package.mjs', '--out', path], checkout);
-  });
+export async function packagesOf(version: string): Promise<Record<'deb' | 'rpm', string>> {
+  const checkout = await builtRelease(version);
+  const directory = await cached(
+    `etcd-node-release-packages/${commitOf(version)}`,
+    async (path) => {
+      await run([process.execPath, 'scripts/package.mjs', '--out', path], checkout);
+    },
+  );
   const paths = (await readdir(directory)).map((name) => join(directory, name));
   const find = (suffix: string) => paths.find((path) => path.endsWith(suffix));
   return { deb: must(find('.deb'), 'there is a deb'), rpm: must(find('.rpm'), 'there is an RPM') };

@@ -5,6 +5,7 @@ import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { IS_FULL } from '../support/full.ts';
 import { RELEASES } from '../support/releases.mjs';
+import { compareVersions } from '../support/versions.ts';
 import { packagesOf, VERSION } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
@@ -48,12 +49,12 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
   }
 }
 
-/** These have the maintainer scripts, unit and configuration of eefdbee. */
-const REPEATS = IS_FULL ? [] : ['6dedf14', '475e55d', '91097d9b'];
+/** These have the maintainer scripts, unit and configuration of 0.3.0. */
+const REPEATS = IS_FULL ? [] : ['0.4.0', '0.5.0', '0.6.0'];
 
-describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))(
+describe.each(RELEASES.filter((version) => !REPEATS.includes(version)))(
   'an upgrade from release %s',
-  (commit) => {
+  (version) => {
     it.each(Object.entries(MANAGERS))(
       'with the %s package keeps data and settings',
       async (kind, manager) => {
@@ -68,8 +69,10 @@ describe.each(RELEASES.filter((commit) => !REPEATS.includes(commit)))(
       rm -rf /etc/etcd /var/lib/etcd
       ${RPM} --initdb`);
 
-        await install(Object.values(await packagesOf(commit)));
-        expect(await machine.sh(manager.version)).toMatch(/\+node0\.[145678]\.0-1$/);
+        await install(Object.values(await packagesOf(version)));
+        // Releases before 0.4.0 report themselves as 0.1.0.
+        const reported = compareVersions(version, '0.4.0') < 0 ? '0.1.0' : version;
+        expect(await machine.sh(manager.version)).toContain(`+node${reported}-1`);
         await machine.sh(`echo '# mine' >>${CONFIG}`);
         await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 

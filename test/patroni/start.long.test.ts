@@ -150,7 +150,7 @@ postgresql:
   });
 
   it('starts from a lab directory that an earlier release created, even with a delayed replica', async () => {
-    const program = join(await builtRelease('eefdbee'), 'dist/etcd.js');
+    const program = join(await builtRelease('0.3.0'), 'dist/etcd.js');
     const old = launch(['--nodes', '2'], {}, [process.execPath, program]);
     await old.printed(/^Commands/m);
     await sql("create table t as select 'kept' as word");

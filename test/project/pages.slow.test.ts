@@ -85,7 +85,7 @@ async function commandsOf(page: string): Promise<string> {
   const states = STATES.get(page);
   if (states === undefined) return scriptOf(textOf(page));
   const commands = scriptOf(textOf(page), (title) => `section "${title}"\n`);
-  return `RELEASE='${await builtRelease('50064bc')}'\n${read(states)}${commands}finish\n`;
+  return `RELEASE='${await builtRelease('0.2.0')}'\n${read(states)}${commands}finish\n`;
 }
 
 describe('the shell commands succeed and print the documented output in', () => {

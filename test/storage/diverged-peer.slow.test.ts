@@ -47,7 +47,7 @@ it.each([
 it('a 0.4.0 data directory is repaired from a 0.4.0 peer, and the repair is logged as unverified', {
   tags: 'ci-long',
 }, async () => {
-  const release = await builtRelease('6dedf14');
+  const release = await builtRelease('0.4.0');
   const [victim, peer] = (await newNodes(2)) as [Node, Node];
   await restoreWith(RIGHT, []);
   for (const { name, dataDir, initialCluster, peerUrl } of [victim, peer]) {

@@ -24,8 +24,8 @@ async function expectRefusal(dataDir: string, release: string) {
 
 it.each(WITH_DATA)(
   'a member serves the same data from a data directory written by release %s',
-  async (commit) => {
-    const { dataDir, digest } = await recordedData(commit);
+  async (version) => {
+    const { dataDir, digest } = await recordedData(version);
     const { client, program, stop } = await startMember(dataDir);
     expect(await digestOf(client)).toBe(digest);
     await stop();
@@ -34,15 +34,15 @@ it.each(WITH_DATA)(
 );
 
 it.each([
-  ['bc62f5b', 'SIGTERM', false],
-  ['bc62f5b', 'SIGKILL', false],
-  ['50064bc', 'SIGTERM', false],
-  ['50064bc', 'SIGKILL', true],
+  ['0.1.0', 'SIGTERM', false],
+  ['0.1.0', 'SIGKILL', false],
+  ['0.2.0', 'SIGTERM', false],
+  ['0.2.0', 'SIGKILL', true],
 ] as const)(
   'a member serves all data that release %s left after %s (restored from a backup: %s)',
   OLD_BUILD,
-  async (commit, signal, isRestored) => {
-    const release = await builtRelease(commit);
+  async (version, signal, isRestored) => {
+    const release = await builtRelease(version);
     const work = await scratch(onTestFinished);
     const [dataDir, backup] = [join(work, 'data'), join(work, 'backup.db')];
     const first = await startMember(isRestored ? join(work, 'first') : dataDir, release);
@@ -69,11 +69,9 @@ it.each([
   },
 );
 
-async function expectSharing(commit: string) {
-  const matchesOfRelease = ['eefdbee', '6dedf14'].includes(commit)
-    ? ['same', 'same keys']
-    : ['same'];
-  const release = await builtRelease(commit);
+async function expectSharing(version: string) {
+  const matchesOfRelease = ['0.3.0', '0.4.0'].includes(version) ? ['same', 'same keys'] : ['same'];
+  const release = await builtRelease(version);
   const dataDir = await scratch(onTestFinished);
   const matches = () => digestMatches(join(dataDir, 'member/snap/db'));
   let expected: unknown = null;
@@ -99,14 +97,14 @@ async function expectSharing(commit: string) {
 }
 
 const SHARES = 'shares a directory with %s, and adds any content sums that it lacks';
-it.each(RELEASES.slice(RELEASES.indexOf('eefdbee'), -1))(SHARES, OLD_BUILD, expectSharing);
+it.each(RELEASES.slice(RELEASES.indexOf('0.3.0'), -1))(SHARES, OLD_BUILD, expectSharing);
 it.each([NEWEST_RELEASE])(SHARES, expectSharing);
 
 it(
-  'etcdutl migrates a data directory of release 50064bc only for a command that writes',
+  'etcdutl migrates a data directory of release 0.2.0 only for a command that writes',
   OLD_BUILD,
   async () => {
-    const release = await builtRelease('50064bc');
+    const release = await builtRelease('0.2.0');
     const work = await scratch(onTestFinished);
     const dataDir = join(work, 'data');
     const first = await startMember(dataDir, release);
@@ -146,8 +144,8 @@ it(
     await fill(client, 0);
     const expected = await readAll(client);
     await stop();
-    for (const commit of ['bc62f5b', '50064bc']) {
-      await expectRefusal(dataDir, await builtRelease(commit));
+    for (const version of ['0.1.0', '0.2.0']) {
+      await expectRefusal(dataDir, await builtRelease(version));
     }
     await expectWhole(dataDir, expected);
   },

@@ -36,7 +36,7 @@ const UNVERIFIED = 'unverified_repairs_total';
 const PROGRAMS = {
   'etcd 3.4': async () => ['etcd'],
   'etcd 3.7': async () => [await referenceProgram('etcd')],
-  eefdbee: async () => [process.execPath, join(await builtRelease('eefdbee'), 'dist/etcd.js')],
+  '0.3.0': async () => [process.execPath, join(await builtRelease('0.3.0'), 'dist/etcd.js')],
 };
 
 afterEach(() => void vi.restoreAllMocks());
@@ -248,14 +248,14 @@ it('a member that lost its backend refuses to start if its WAL lacks entries tha
   await expect(node.start()).rejects.toThrow(/truncated or lost.*was applied/);
 });
 
-it('a repair is verified against the damaged backend if the older release eefdbee last wrote to it', {
+it('a repair is verified against the damaged backend if the older release 0.3.0 last wrote to it', {
   tags: 'ci-long',
 }, async () => {
   const node = await newNode();
   await node.start();
   await node.etcd.client.put('large', VALUE);
   await node.etcd.close();
-  const release = await runOther(node, 'eefdbee');
+  const release = await runOther(node, '0.3.0');
   const client = clientOf(node);
   expect(await client.get('large')).toBe(VALUE);
   await live(client, seededRandom(1), 15);

@@ -1,17 +1,10 @@
-/** The released commits, oldest first. */
-export const RELEASES: readonly [
-  'bc62f5b',
-  '50064bc',
-  'eefdbee',
-  '6dedf14',
-  '475e55d',
-  '91097d9b',
-  'd14580e0',
-  'b4a94408',
-];
-export const NEWEST_RELEASE: (typeof RELEASES)[number];
+/** The released versions, oldest first. */
+export const RELEASES: readonly string[];
+export const NEWEST_RELEASE: string;
+/** The commit of a released version. A commit stands for itself, and any other version throws. */
+export function commitOf(name: string): string;
 /**
- * The directory of a commit's checkout with its node_modules and dist; do not write to it. The
+ * The directory of a release or commit, with its node_modules and dist; do not write to it. The
  * first call needs git history and the npm registry, and rejects without them.
  */
-export function builtRelease(commit: string): Promise<string>;
+export function builtRelease(name: string): Promise<string>;

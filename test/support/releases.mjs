@@ -8,22 +8,32 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 const ROOT = join(import.meta.dirname, '../..');
 
-export const RELEASES = [
-  'bc62f5b',
-  '50064bc',
-  'eefdbee',
-  '6dedf14',
-  '475e55d',
-  '91097d9b',
-  'd14580e0',
-  'b4a94408',
-];
+/** The commit of each release, oldest first. Everything else names a release by its version. */
+const COMMITS = new Map([
+  ['0.1.0', 'bc62f5b'],
+  ['0.2.0', '50064bc'],
+  ['0.3.0', 'eefdbee'],
+  ['0.4.0', '6dedf14'],
+  ['0.5.0', '475e55d'],
+  ['0.6.0', '91097d9b'],
+  ['0.7.0', 'd14580e0'],
+  ['0.8.0', 'b4a94408'],
+  ['0.9.0', 'c064fdfc'],
+]);
+export const RELEASES = [...COMMITS.keys()];
 export const NEWEST_RELEASE = RELEASES.at(-1);
 
-/** @param {string} commit */
-export function builtRelease(commit) {
-  if (process.env['NEWEST_RELEASE_ONLY'] && commit !== NEWEST_RELEASE) {
-    throw new Error(`.ci/run does not build ${commit}: use its recording, or tag the test ci-long`);
+/** @param {string} name */
+export function commitOf(name) {
+  if (/^\d+\./.test(name) && !COMMITS.has(name)) throw new Error(`${name} is not a release`);
+  return COMMITS.get(name) ?? name;
+}
+
+/** @param {string} name */
+export function builtRelease(name) {
+  const commit = commitOf(name);
+  if (process.env['NEWEST_RELEASE_ONLY'] && commit !== commitOf(NEWEST_RELEASE)) {
+    throw new Error(`.ci/run does not build ${name}: use its recording, or tag the test ci-long`);
   }
   return cached(`etcd-node-releases/${commit}`, async (path) => {
     const options = { cwd: path, timeout: 600_000, maxBuffer: 1 << 24 };

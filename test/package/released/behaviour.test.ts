@@ -1,4 +1,4 @@
-// What programs written for 50064bc rely on and its own tests do not cover. `npm run check`
+// What programs written for 0.2.0 rely on and its own tests do not cover. `npm run check`
 // verifies the types.
 import { expect, expectTypeOf, it } from 'vitest';
 import {

@@ -5,10 +5,10 @@
 type Replacements = Readonly<Record<string, Readonly<Record<string, string>>>>;
 
 /**
- * eefdbee reworded messages of 50064bc, and its `dev` came to accept a flag. CHANGELOG.md gives the
+ * 0.3.0 reworded messages of 0.2.0, and its `dev` came to accept a flag. CHANGELOG.md gives the
  * upgrade step.
  */
-const IN_EEFDBEE: Replacements = {
+const IN_0_3: Replacements = {
   'src/client/client.test.ts': {
     'read before you repeat it': 'may or may not have been applied',
     'name a key, all below': 'expected a key, { prefix }',
@@ -36,11 +36,11 @@ const IN_EEFDBEE: Replacements = {
 };
 
 /**
- * With `behaveAs: '3.7'`, 91097d9b sent exactly every fourth watch event before the response to its
- * write. etcd has no such pattern, so since d14580e0 the order depends on a seed. Its test fixes the
+ * With `behaveAs: '3.7'`, 0.6.0 sent exactly every fourth watch event before the response to its
+ * write. etcd has no such pattern, so since 0.7.0 the order depends on a seed. Its test fixes the
  * seed, and expects both orders among 80 writes.
  */
-const IN_D14580E0: Replacements = {
+const IN_0_7: Replacements = {
   'test/kit/behave-as.medium.test.ts': {
     [`{ behaveAs, time });\n      const watch = etcd.client.watch('k');`]: `{ behaveAs, time, orderSeed: 1 });\n      const watch = etcd.client.watch('k');`,
     'i < 8; i++) {\n        const event': 'i < 80; i++) {\n        const event',
@@ -48,8 +48,8 @@ const IN_D14580E0: Replacements = {
   },
 };
 
-/** By the commit of the earlier release. */
+/** By the version of the earlier release. */
 export const CONTRADICTIONS: Readonly<Record<string, Replacements>> = {
-  '50064bc': IN_EEFDBEE,
-  '91097d9b': IN_D14580E0,
+  '0.2.0': IN_0_3,
+  '0.6.0': IN_0_7,
 };

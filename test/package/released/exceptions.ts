@@ -2,7 +2,7 @@
 import type { Result } from './project.ts';
 
 export interface Exception {
-  readonly commit: string;
+  readonly version: string;
   /** The wrong result that was corrected. */
   readonly reason: string;
   /** For each test, a part of its name and a part of its failure. */
@@ -11,8 +11,8 @@ export interface Exception {
 
 export const EXCEPTIONS: readonly Exception[] = [
   {
-    commit: '50064bc',
-    reason: 'It refused options that bc62f5b accepted. eefdbee accepts them again.',
+    version: '0.2.0',
+    reason: 'It refused options that 0.1.0 accepted. 0.3.0 accepts them again.',
     tests: {
       '{"memory":true,"dataDir":"nowhere"} is refused': 'to be an instance of ValueError',
       '{"memory":false} is refused': 'to be an instance of ValueError',
@@ -20,12 +20,12 @@ export const EXCEPTIONS: readonly Exception[] = [
     },
   },
   {
-    commit: '6dedf14',
+    version: '0.4.0',
     reason: 'A backup lost all v2 keys without a warning. `--skip-v2` still restores without them.',
     tests: { 'leaves them out of a snapshot file': 'expected undefined to be 100' },
   },
   {
-    commit: 'b4a94408',
+    version: '0.8.0',
     reason: "The server's log stood between the calls and the assertion. It now comes first.",
     tests: {
       'clusterTest > works in node-test': 'ETCD_NODE_ORDER_SEED=7',

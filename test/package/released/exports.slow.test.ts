@@ -74,7 +74,7 @@ it.each([
 });
 
 it(
-  'the current type declarations keep the types and options of release 50064bc',
+  'the current type declarations keep the types and options of release 0.2.0',
   TIMEOUT,
   async () => {
     const release = await unpack('declarations');

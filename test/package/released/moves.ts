@@ -6,14 +6,14 @@ const MEDIUM = [
   ...['rewind', 'run', 'runners', 'serve', 'simulate', 'v2'],
 ];
 
-export function movedIn6dedf14(path: string): string {
+export function movedIn0_4(path: string): string {
   return path
     .replace(/^test\/(?=embed|runners|\w+-faults)/, 'test/kit/')
     .replace('test/maintenance', 'test/member/maintenance');
 }
 
-/** In 91097d9b, the directory says what a file tests, and the suffix which suite runs it. */
-export function movedIn91097d9b(path: string): string {
+/** In 0.6.0, the directory says what a file tests, and the suffix which suite runs it. */
+export function movedIn0_6(path: string): string {
   return path
     .replace('test/member/', 'test/server/')
     .replace('test/sim/', 'test/cluster/sim/')

@@ -8,6 +8,7 @@ import { builtRelease, RELEASES } from '../../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
 import { breaks } from './exceptions.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
+import { IS_UPDATE, recordedCount } from './recordings.ts';
 import { expectProgramsToRun, expectTestsToPass } from './suites.ts';
 
 const TIMEOUT = { timeout: 1_200_000 };
@@ -16,20 +17,20 @@ const LONG = { ...TIMEOUT, tags: 'ci-long' };
 it.concurrent.for(RELEASES.slice(-1))(
   'the current build passes the tests of release %s',
   LONG,
-  (commit, { expect }) => expectTestsToPass(commit, expect),
+  (version, { expect }) => expectTestsToPass(version, expect),
 );
 
 it.concurrent.for(RELEASES.slice(-1))(
   'the example programs of release %s compile and run against the current build',
   TIMEOUT,
-  (commit, { expect }) => expectProgramsToRun(commit, expect),
+  (version, { expect }) => expectProgramsToRun(version, expect),
 );
 
 it(
   "the backward-compatibility check reports planted changes to a build's behaviour and types",
   LONG,
   async ({ expect }) => {
-    await using project = await projectOf('eefdbee');
+    await using project = await projectOf('0.3.0');
     await appendFile(
       join(project.dir, 'dist/index.mjs'),
       `\nconst first = await startEtcd();
@@ -69,11 +70,10 @@ it(
 it.for(Object.entries(CONTRADICTIONS))(
   'each patch to the tests of release %s matches a change that the next release made to them',
   LONG,
-  async ([commit, replacements], { expect }) => {
-    const releases: readonly string[] = RELEASES;
-    const next = must(releases[releases.indexOf(commit) + 1], 'a later release holds');
+  async ([version, replacements], { expect }) => {
+    const next = must(RELEASES[RELEASES.indexOf(version) + 1], 'a later release holds');
     for (const [path, texts] of Object.entries(replacements)) {
-      const before = await readFile(join(await builtRelease(commit), path), 'utf8');
+      const before = await readFile(join(await builtRelease(version), path), 'utf8');
       const after = await readFile(join(await builtRelease(next), path), 'utf8');
       for (const [old, text] of Object.entries(texts)) {
         const found = [before.includes(old), after.includes(old), after.includes(text)];
@@ -86,11 +86,16 @@ it.for(Object.entries(CONTRADICTIONS))(
 it('an entry in the list of allowed failures excuses only that failure, and is reported if unused', ({
   expect,
 }) => {
-  const exceptions = [{ commit: '', reason: '', tests: { a: 'reworded' } }];
+  const exceptions = [{ version: '', reason: '', tests: { a: 'reworded' } }];
   const after = (failure: string | null) => breaks([{ name: 'a', failure }], exceptions);
   const unused = 'the exception for "a" matches no failure';
   expect(after('reworded')).toEqual([]);
   expect(after('lost')).toEqual(['a: lost', unused]);
   expect(after(null)).toEqual([unused]);
   expect(breaks([], [])).toEqual(['nothing ran']);
+});
+
+it('a recorded count of tests is never replaced, and only an update adds one', ({ expect }) => {
+  expect(recordedCount('0.1.0', 'tests', 16)).toBe(17);
+  if (!IS_UPDATE) expect(() => recordedCount('0.1.0', 'other', 1)).toThrow('record-releases');
 });

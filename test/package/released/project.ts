@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { codeOf } from '../../support/markdown.ts';
 import { builtRelease } from '../../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
-import { movedIn91097d9b } from './moves.ts';
+import { movedIn0_6 } from './moves.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 const RUN_MS_MAX = 900_000;
@@ -97,9 +97,9 @@ export interface Project extends AsyncDisposable {
   readonly examples: ReadonlyMap<string, string>;
 }
 
-export async function projectOf(commit: string): Promise<Project> {
-  const release = await builtRelease(commit);
-  const dir = await mkdtemp(join(tmpdir(), `etcd-released-${commit}-`));
+export async function projectOf(version: string): Promise<Project> {
+  const release = await builtRelease(version);
+  const dir = await mkdtemp(join(tmpdir(), `etcd-released-${version}-`));
   const copy = (from: string, name: string) =>
     cp(join(from, name), join(dir, name), { recursive: true });
   for (const name of ['src', 'test', 'docs', 'LICENSE', 'tsconfig.json']) await copy(release, name);
@@ -110,7 +110,7 @@ export async function projectOf(commit: string): Promise<Project> {
     await rm(join(dir, 'src', path), { recursive: true, force: true });
   }
   const edit = async (path: string, old: RegExp | string, text: string): Promise<void> => {
-    const file = join(dir, existsSync(join(dir, path)) ? path : movedIn91097d9b(path));
+    const file = join(dir, existsSync(join(dir, path)) ? path : movedIn0_6(path));
     if (existsSync(file)) await writeFile(file, (await readFile(file, 'utf8')).replace(old, text));
   };
   for (const [path, text] of Object.entries(PUBLIC_MODULES)) {
@@ -121,7 +121,7 @@ export async function projectOf(commit: string): Promise<Project> {
   for (const [path, parts] of Object.entries(INTERNAL_PARTS)) {
     for (const part of parts) await edit(path, part, '');
   }
-  // 475e55d takes these from internals, although the package provides them.
+  // 0.5.0 takes these from internals, although the package provides them.
   for (const [old, text] of [
     [/^import \{ errors \}.*/m, `import { etcdErrors as errors } from 'etcd-node';`],
     ['memberOf(etcd).memberId', '(await etcd.client.rpc.status({})).header!.memberId'],
@@ -131,15 +131,15 @@ export async function projectOf(commit: string): Promise<Project> {
   for (const path of ['src/types.ts', 'src/base/types.ts']) {
     await edit(path, /^declare const brand.*\ntype Brand.*/m, BRAND);
   }
-  // 50064bc expects this path to be refused. A member that accepts it must stay inside `dir`.
+  // 0.2.0 expects this path to be refused. A member that accepts it must stay inside `dir`.
   await edit('test/embed.test.ts', /'\/nowhere'/g, `'nowhere'`);
-  // bc62f5b expects some of these to be rejected, but handles that only later.
+  // 0.1.0 expects some of these to be rejected, but handles that only later.
   await edit('test/embed.test.ts', /await answers\[0\];/, 'void Promise.allSettled(answers); $&');
   // The last part of this file runs the release's own grpc-proxy, which needs its server.
   await edit('test/compat/client-stories.test.ts', /^import \{ startProxy.*/m, '');
   await edit('test/compat/client-stories.test.ts', /^clientStories\(.*/ms, '');
   await edit('test/member/v2.test.ts', /^import \{ execute .*\nimport \{ etcdutl .*/m, ETCDUTL);
-  for (const [path, texts] of Object.entries(CONTRADICTIONS[commit] ?? {})) {
+  for (const [path, texts] of Object.entries(CONTRADICTIONS[version] ?? {})) {
     for (const [old, text] of Object.entries(texts)) await edit(path, old, text);
   }
   // A seed replays to the millisecond only within one version. The bugs must still be found.
@@ -172,7 +172,7 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
       const program = code
         // Vitest stands in for Jest, which is not a dependency.
         .replace(`'@jest/globals'`, `'vitest'`)
-        // 91097d9b cancelled a compacted watch at once as 3.7. As on etcd, a read may now fail first.
+        // 0.6.0 cancelled a compacted watch at once as 3.7. As on etcd, a read may now fail first.
         .replace(`method: 'watchEnd', outcome: 'OUT_OF_RANGE'`, `outcome: 'OUT_OF_RANGE'`)
         // Options in a variable need `as const`.
         .replace(/^(const \w+ =) (\{.*\});$/gm, '$1 /** @type {const} */ ($2);')

@@ -6,9 +6,11 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { fill, startMember } from '../../storage/member.ts';
 import { scratch } from '../../storage/rows.ts';
-import { builtRelease, RELEASES } from '../../support/releases.mjs';
+import { builtRelease, commitOf, RELEASES } from '../../support/releases.mjs';
+import { asOf } from '../../support/versions.ts';
 import {
   digestOf,
+  IS_UPDATE,
   RECORDINGS,
   recordedData,
   recordedSurface,
@@ -27,7 +29,6 @@ import {
   statusesOf,
 } from './surface.ts';
 
-const IS_UPDATE = Boolean(process.env['UPDATE']);
 const TIMEOUT = { timeout: 1_200_000 };
 const NOT_FOUND = 404;
 const UNIMPLEMENTED = 12;
@@ -37,21 +38,17 @@ const UNLISTED = [
   ...['ls', 'history', 'diff', 'export', 'import', 'manual'].map((name) => `etcdctl ${name}`),
 ];
 const PROXIES = ['etcd gateway', 'etcd grpc-proxy'];
-const SINCE_6DEDF14 = ['etcd serve', 'etcdctl du'];
+const SINCE_0_4 = ['etcd serve', 'etcdctl du'];
 const FIRST = ['etcd', 'etcdutl'];
 const SECOND = [...FIRST, 'etcdctl', ...UNLISTED];
-const FOURTH = [...SECOND, ...PROXIES, ...SINCE_6DEDF14];
+const FOURTH = [...SECOND, ...PROXIES, ...SINCE_0_4];
 /** Where the search for commands starts, and how many names it must find. */
-const COMMANDS = {
-  bc62f5b: [FIRST, 120],
-  '50064bc': [SECOND, 350],
-  eefdbee: [[...SECOND, ...PROXIES], 400],
-  '6dedf14': [FOURTH, 450],
-  '475e55d': [FOURTH, 450],
-  '91097d9b': [FOURTH, 450],
-  d14580e0: [FOURTH, 450],
-  b4a94408: [FOURTH, 450],
-} as const;
+const COMMANDS: Readonly<Record<string, readonly [string[], number]>> = {
+  '0.1.0': [FIRST, 120],
+  '0.2.0': [SECOND, 350],
+  '0.3.0': [[...SECOND, ...PROXIES], 400],
+  '0.4.0': [FOURTH, 450],
+};
 
 const union = (a: readonly string[] | undefined, b: readonly string[]) => [
   ...new Set([...(a ?? []), ...b]),
@@ -74,18 +71,18 @@ function addExports(surface: Surface, release: string): void {
   }
 }
 
-async function addCommands(surface: Surface, commit: keyof typeof COMMANDS): Promise<void> {
-  const [roots, namesMin] = COMMANDS[commit];
+async function addCommands(surface: Surface, version: string): Promise<void> {
+  const [roots, namesMin] = asOf(version, COMMANDS);
   const commands = [...roots];
   let names = 0;
   for (const command of commands) {
-    const help = await helpOf(await builtRelease(commit), command);
+    const help = await helpOf(await builtRelease(version), command);
     names += namesIn(help).length;
     surface.commands[command] = union(surface.commands[command], namesIn(help));
     const children = commandsIn(help).filter((name) => name !== 'help');
     commands.push(...children.map((name) => `${command} ${name}`));
   }
-  expect(names, commit).toBeGreaterThan(namesMin);
+  expect(names, version).toBeGreaterThan(namesMin);
 }
 
 async function addRoutes(surface: Surface, release: string): Promise<void> {
@@ -114,11 +111,11 @@ it('the recorded exports, commands and routes match the releases', TIMEOUT, asyn
     methods: {},
     statuses: {},
   };
-  for (const commit of RELEASES) {
-    const release = await builtRelease(commit);
+  for (const version of RELEASES) {
+    const release = await builtRelease(version);
     addExports(surface, release);
-    await addCommands(surface, commit);
-    if (commit !== RELEASES[0]) await addRoutes(surface, release);
+    await addCommands(surface, version);
+    if (version !== RELEASES[0]) await addRoutes(surface, release);
   }
   if (IS_UPDATE) {
     const text = JSON.stringify(surface, null, 1).replace(/\[[^\]]*\]/g, (list) =>
@@ -129,8 +126,8 @@ it('the recorded exports, commands and routes match the releases', TIMEOUT, asyn
   expect(recordedSurface()).toEqual(surface);
 });
 
-it('the recorded type declarations match those of 50064bc', TIMEOUT, async () => {
-  const release = await builtRelease('50064bc');
+it('the recorded type declarations match those of 0.2.0', TIMEOUT, async () => {
+  const release = await builtRelease('0.2.0');
   const declarations = readdirSync(join(release, 'dist/esm'), { recursive: true })
     .map((path) => `dist/esm/${path}`)
     .filter((path) => path.endsWith('.d.ts'));
@@ -144,11 +141,12 @@ it('the recorded type declarations match those of 50064bc', TIMEOUT, async () =>
 /** Each directory has data from before a clean stop, and more from before a crash. */
 async function recordData(): Promise<void> {
   const work = await scratch(onTestFinished);
-  for (const commit of WITH_DATA) {
+  for (const version of WITH_DATA) {
+    const dataDir = join(work, commitOf(version));
     for (const [round, signal] of (['SIGTERM', 'SIGKILL'] as const).entries()) {
-      const { client, stop } = await startMember(join(work, commit), await builtRelease(commit));
+      const { client, stop } = await startMember(dataDir, await builtRelease(version));
       await fill(client, round);
-      writeFileSync(join(work, `${commit}.sha256`), await digestOf(client));
+      writeFileSync(`${dataDir}.sha256`, await digestOf(client));
       await stop(signal);
     }
   }
@@ -157,10 +155,10 @@ async function recordData(): Promise<void> {
 
 it('each release reads the expected data from its recorded data directory', TIMEOUT, async () => {
   if (IS_UPDATE) await recordData();
-  for (const commit of WITH_DATA) {
-    const { dataDir, digest } = await recordedData(commit);
-    const { client, stop } = await startMember(dataDir, await builtRelease(commit));
-    expect(await digestOf(client), commit).toBe(digest);
+  for (const version of WITH_DATA) {
+    const { dataDir, digest } = await recordedData(version);
+    const { client, stop } = await startMember(dataDir, await builtRelease(version));
+    expect(await digestOf(client), version).toBe(digest);
     await stop();
   }
 });

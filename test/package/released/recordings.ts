@@ -2,14 +2,16 @@
 // writes the files, and compares them with real builds.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
 import type { EtcdClient } from '../../../src/index.ts';
 import { readAll } from '../../storage/member.ts';
 import { scratch } from '../../storage/rows.ts';
+import { commitOf } from '../../support/releases.mjs';
 
 export const RECORDINGS = join(import.meta.dirname, '../../fixtures/released');
+export const IS_UPDATE = Boolean(process.env['UPDATE']);
 
 /** The union of all releases, so a release adds only what is new in it. */
 export interface Surface {
@@ -26,10 +28,25 @@ export interface Surface {
 }
 
 /** The releases with a recorded data directory. Add one when a later one stores data differently. */
-export const WITH_DATA = ['bc62f5b', '50064bc', 'eefdbee', '6dedf14', '475e55d'];
+export const WITH_DATA = ['0.1.0', '0.2.0', '0.3.0', '0.4.0', '0.5.0'];
 
 export function recordedSurface(): Surface {
   return JSON.parse(readFileSync(join(RECORDINGS, 'surface.json'), 'utf8'));
+}
+
+/**
+ * How many tests or programs a part of a release has. A release never changes, so an update records
+ * `found` only if the part has no count yet.
+ */
+export function recordedCount(version: string, part: string, found: number): number {
+  const path = join(RECORDINGS, 'counts.json');
+  const counts: Record<string, Record<string, number>> = JSON.parse(readFileSync(path, 'utf8'));
+  const recorded = counts[version]?.[part];
+  if (recorded !== undefined) return recorded;
+  if (!IS_UPDATE) throw new Error(`no count of ${part} in ${version}: npm run record-releases`);
+  counts[version] = { ...counts[version], [part]: found };
+  writeFileSync(path, `${JSON.stringify(counts, null, 1)}\n`);
+  return found;
 }
 
 /** A directory with the archive's files, which is removed after the test. */
@@ -39,8 +56,8 @@ export async function unpack(name: 'data' | 'declarations'): Promise<string> {
   return directory;
 }
 
-export async function recordedData(commit: string) {
-  const dataDir = join(await unpack('data'), commit);
+export async function recordedData(version: string) {
+  const dataDir = join(await unpack('data'), commitOf(version));
   return { dataDir, digest: readFileSync(`${dataDir}.sha256`, 'utf8') };
 }
 

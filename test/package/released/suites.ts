@@ -1,8 +1,10 @@
 // The quick client and test kit tests of each release. Each file has a successor in the next one.
 import type { ExpectStatic } from 'vitest';
+import { asOf } from '../../support/versions.ts';
 import { breaks, EXCEPTIONS } from './exceptions.ts';
-import { movedIn6dedf14, movedIn91097d9b } from './moves.ts';
+import { movedIn0_4, movedIn0_6 } from './moves.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
+import { recordedCount } from './recordings.ts';
 
 const FIRST = ['test/embed.test.ts', 'test/embed-cluster.test.ts', 'test/maintenance.test.ts'];
 const SECOND = [
@@ -25,7 +27,7 @@ const THIRD = [
   'test/sim/guide.test.ts',
 ];
 const FOURTH = [
-  ...THIRD.map(movedIn6dedf14),
+  ...THIRD.map(movedIn0_4),
   'src/client/options.test.ts',
   'src/client/replaced-store.test.ts',
   'src/simulation/globals.test.ts',
@@ -50,7 +52,7 @@ const FIFTH = [
   'test/kit/rewind.test.ts',
 ];
 const SIXTH = [
-  ...FIFTH.map(movedIn91097d9b),
+  ...FIFTH.map(movedIn0_6),
   'test/kit/behave-as.medium.test.ts',
   'test/kit/call-hits.medium.test.ts',
   'test/kit/call-spared.medium.test.ts',
@@ -64,45 +66,38 @@ const EIGHTH = SIXTH.map((path) =>
   path.replace('client/decode', 'client/kv/decode').replace('client/unix', 'client/transport/unix'),
 );
 
-/** A release never changes, so the numbers of tests and of example programs are exact. */
-export const SUITES = {
-  bc62f5b: { files: FIRST, tests: 17, programs: 2 },
-  '50064bc': { files: SECOND, tests: 130, programs: 9 },
-  eefdbee: { files: THIRD, tests: 271, programs: 4 },
-  '6dedf14': { files: FOURTH, tests: 404, programs: 4 },
-  '475e55d': { files: FIFTH, tests: 535, programs: 11 },
-  '91097d9b': { files: SIXTH, tests: 659, programs: 15 },
-  d14580e0: { files: SIXTH, tests: 662, programs: 15 },
-  b4a94408: { files: EIGHTH, tests: 670, programs: 15 },
+/** A release needs a row only if its files differ from those of the one before. */
+const FILES = {
+  '0.1.0': FIRST,
+  '0.2.0': SECOND,
+  '0.3.0': THIRD,
+  '0.4.0': FOURTH,
+  '0.5.0': FIFTH,
+  '0.6.0': SIXTH,
+  '0.8.0': EIGHTH,
 };
 
 /** Runs the release's files and the examples that are tests. */
-export async function expectTestsToPass(
-  commit: keyof typeof SUITES,
-  expect: ExpectStatic,
-): Promise<void> {
-  const { files, tests } = SUITES[commit];
+export async function expectTestsToPass(version: string, expect: ExpectStatic): Promise<void> {
+  const files = asOf(version, FILES);
   // In two halves at once, because the tests spend much of their time waiting.
   const halves = [0, 1].map(async (half) => {
-    await using project = await projectOf(commit);
+    await using project = await projectOf(version);
     const examples = half === 0 ? project.examples : new Map();
     const own = files.filter((_, i) => i % 2 === half);
     return await runTests({ ...project, examples }, own);
   });
   const results = (await Promise.all(halves)).flat();
-  const exceptions = EXCEPTIONS.filter((exception) => exception.commit === commit);
-  expect.soft(breaks(results, exceptions)).toEqual([]);
-  expect(results).toHaveLength(tests);
+  const exceptions = EXCEPTIONS.filter((exception) => exception.version === version);
+  expect(breaks(results, exceptions)).toEqual([]);
+  expect(results).toHaveLength(recordedCount(version, 'tests', results.length));
 }
 
 /** Compiles the release's tests and examples, and runs the examples that are programs. */
-export async function expectProgramsToRun(
-  commit: keyof typeof SUITES,
-  expect: ExpectStatic,
-): Promise<void> {
-  await using project = await projectOf(commit);
-  const compiled = await compile(project, SUITES[commit].files);
+export async function expectProgramsToRun(version: string, expect: ExpectStatic): Promise<void> {
+  await using project = await projectOf(version);
+  const compiled = await compile(project, asOf(version, FILES));
   const programs = await runExamples(project);
-  expect.soft(breaks([...compiled, ...programs], []), commit).toEqual([]);
-  expect.soft(programs, commit).toHaveLength(SUITES[commit].programs);
+  expect(breaks([...compiled, ...programs], []), version).toEqual([]);
+  expect(programs, version).toHaveLength(recordedCount(version, 'programs', programs.length));
 }

@@ -35,11 +35,11 @@ async function writtenBy(command: readonly string[]) {
 }
 
 onEachFileSystem(() => {
-  it.each(['bc62f5b', '50064bc'])(
+  it.each(['0.1.0', '0.2.0'])(
     'a member survives a power cut while migrating a data directory of release %s',
-    async (commit) => {
+    async (version) => {
       const { node, template, isWhole } = await writtenBy(
-        program('etcd', await builtRelease(commit)),
+        program('etcd', await builtRelease(version)),
       );
       const begun = 'migrating the backend';
       await sweep({
