@@ -264,7 +264,7 @@ const clusterFlags = {
     yaml: 'discovery-config.client.secure.server-name',
     fileOnly: true,
   }),
-  'discovery-user': text('', 'User name, or name:password, for the discovery service.', {
+  'discovery-user': text('', 'User name for the discovery service.', {
     yaml: 'discovery-config.client.auth.username',
   }),
   'discovery-password': text('', 'Password for --discovery-user.', {
