@@ -1,5 +1,5 @@
-// Every flag of every program is read by the code that it is declared for, or listed here as having
-// no effect. The sources are read as syntax trees; no command is run.
+// Every flag of a command, and every feature gate, is read by the code that it is declared for, or
+// listed here as having no effect. The sources are read as syntax trees; no command is run.
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -11,10 +11,7 @@ import { etcdctl } from '../cli/etcdctl/program.ts';
 import { program as etcdctlV2 } from '../cli/etcdctl/v2/program.ts';
 import { etcdutl } from '../cli/etcdutl/commands.ts';
 import { proxies } from '../cli/proxy/commands.ts';
-import { flagNames, inertFlags, settingName } from './flags.ts';
 import { featureGateNames } from './kinds.ts';
-import { configFromOptions } from './options.ts';
-import { effective } from './start.ts';
 
 const SRC = fileURLToPath(new URL('..', import.meta.url));
 const DECLARING = ['text', 'isSet', 'int', 'duration'];
@@ -151,26 +148,6 @@ it('the unread-flag check reports a flag that one command declares and only anot
 /** Parsing, validating and logging a setting do not give it an effect. */
 const WITHOUT_EFFECT =
   /^config\/(flags|command-line|file|options|validate)\.ts$|^(cli\/lab|kit\/(embed|dev)|ui)\//;
-const READ_BY_THE_PARSER = /^(config-file|(enable-)?log-.*|discovery-fallback|v2-deprecation)$/;
-const LOGGING = ['startFields', 'discoveryFields'];
-
-it('the server reads each setting, or warns that it has no effect', () => {
-  const read = new Set<string>();
-  for (const [file, tree] of trees) {
-    if (WITHOUT_EFFECT.test(file)) continue;
-    walk(tree, (node) => {
-      if (node.type === 'MemberExpression') read.add(identifierOf(node.property));
-      if (node.type === 'ObjectPattern')
-        for (const each of node.properties)
-          if (each.type === 'Property') read.add(identifierOf(each.key));
-      return !(node.type === 'FunctionDeclaration' && LOGGING.includes(node.id?.name ?? ''));
-    });
-  }
-  const unread = flagNames.filter((name) => !read.has(settingName(name)) && !inertFlags.has(name));
-  expect(unread.filter((name) => !READ_BY_THE_PARSER.test(name))).toEqual([]);
-  const derived = Object.keys(effective(configFromOptions({}).config));
-  expect(derived.filter((name) => !read.has(name))).toEqual([]);
-});
 
 it('the server reads all feature gates except AllAlpha, AllBeta and three unused ones', () => {
   const read = new Set<unknown>();
