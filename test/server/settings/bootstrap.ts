@@ -37,6 +37,15 @@ function fileWith(text: string): string {
   return path;
 }
 
+/** Observes the peer URLs that the member `a` knows, once every listed member has started. */
+const formsCluster: Observer = async (setting) => {
+  await using a = await launch({ name: 'a', listenPeerUrls: [first], ...setting });
+  await using b = await launch({ name: 'b', listenPeerUrls: [second], ...setting });
+  await Promise.all([a.outcome, b.outcome]);
+  const members = (await (await fetch(`${first}/members`)).json()) as { peerURLs: string[] }[];
+  return members.flatMap(({ peerURLs }) => peerURLs).sort();
+};
+
 /** Observes a start with a discovery service at `first` that knows only the token `known`. */
 const discovers: Observer = async (setting) => {
   const seed = { '/_etcd/registry/known/_config/size': '1' };
@@ -101,10 +110,10 @@ export const bootstrapSettings = {
     [[first], [first]],
     [[second], [second]],
   ),
-  'initial-cluster': effect(
-    starts({ name: 'a', listenPeerUrls: [first] }),
-    [`a=${first}`, 'ok'],
-    [`b=${first}`, expect.stringContaining("couldn't find local name")],
+  'initial-cluster': mediumEffect(
+    formsCluster,
+    [`a=${first}`, [first]],
+    [`a=${first},b=${second}`, [first, second].sort()],
   ),
   'initial-cluster-state': effect(
     starts(),
@@ -119,7 +128,7 @@ export const bootstrapSettings = {
     ['same', true],
     ['other', false],
   ),
-  'force-new-cluster': effect(
+  'force-new-cluster': mediumEffect(
     async (setting) => {
       const options = { dataDir: newDirectory(), listenPeerUrls: [first], unsafeNoFsync: true };
       await using before = await startEtcd(options);
@@ -145,8 +154,8 @@ export const bootstrapSettings = {
     ['known', 'ok'],
     ['other', expect.stringContaining('size key not found')],
   ),
-  'discovery-user': effect(discovers, ['root', 'ok'], ['other', DENIED]),
-  'discovery-password': effect(discovers, ['root', 'ok'], ['wrong', DENIED]),
+  'discovery-user': mediumEffect(discovers, ['root', 'ok'], ['other', DENIED]),
+  'discovery-password': mediumEffect(discovers, ['root', 'ok'], ['wrong', DENIED]),
   'discovery-dial-timeout': mediumEffect(patience(LOGIN), ['3s', 3], ['7s', 7]),
   'discovery-request-timeout': mediumEffect(patience(), ['3s', 3], ['7s', 7]),
   'discovery-keepalive-time': realTimeEffect(
@@ -171,7 +180,7 @@ export const bootstrapSettings = {
     'test/cluster/sim/operated/bootstrap-agreement.medium.test.ts',
     'while an initial member %s, or is down',
   ),
-  'ext-join-user-file': effect(
+  'ext-join-user-file': mediumEffect(
     async (setting) => {
       await using cluster = await startEtcd({ name: 'initial', auth: true, time: 'manual' });
       return await starts({ extJoin: cluster.clientUrls, time: 'manual' })(setting);

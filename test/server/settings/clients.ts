@@ -169,7 +169,7 @@ export const clientSettings = {
       [2_300_000, ['fulfilled', 'fulfilled']],
     ),
   ],
-  'watch-progress-notify-interval': effect(
+  'watch-progress-notify-interval': mediumEffect(
     onMember(async (etcd) => {
       const watch = await post(etcd, 'watch', {
         create_request: { ...KEY, progress_notify: true },

@@ -5,8 +5,16 @@ import { type Etcd, startCluster } from '../../../src/index.ts';
 import { openTime } from '../../../src/kit/embed/time/time.ts';
 import { freeAddresses, freeUrl, initialClusterOf } from '../../support/member-flags.ts';
 import { mustPost } from '../../support/post.ts';
-import { until } from '../../support/until.ts';
-import { effect, mediumEffect, noEffect, type Observer, type Table, testedIn } from './entry.ts';
+import { poll, until } from '../../support/until.ts';
+import {
+  effect,
+  mediumEffect,
+  noEffect,
+  type Observer,
+  realTimeEffect,
+  type Table,
+  testedIn,
+} from './entry.ts';
 import {
   hasLogged,
   launch,
@@ -58,6 +66,13 @@ const sendsSnapshotAfter20Entries: Observer = async (setting) => {
   return hasLogged(cluster, 'applied snapshot');
 };
 
+const comparesData: Observer = async (setting) => {
+  // The test kit skips the comparison in a cluster that is in memory.
+  await using cluster = await startCluster(2, { memory: false, keepLog: true, ...setting });
+  await cluster.restart('m2');
+  return (await poll(() => hasLogged(cluster, 'has the same keys as a quorum'), 15_000)) ?? false;
+};
+
 export const clusterSettings = {
   'heartbeat-interval': mediumEffect(
     onPair(
@@ -73,7 +88,7 @@ export const clusterSettings = {
     [100, 6],
     [300, 2],
   ),
-  'election-timeout': effect(
+  'election-timeout': mediumEffect(
     onPair(async (cluster, leader) => {
       cluster.isolate(leader.name);
       await cluster.advance('3s');
@@ -83,7 +98,7 @@ export const clusterSettings = {
     [5000, true],
   ),
   'initial-election-tick-advance': mediumEffect(electsBeforeTimeout, [true, true], [false, false]),
-  'pre-vote': effect(
+  'pre-vote': mediumEffect(
     onPair(async (cluster, leader) => {
       const term = async () => (await mustPost(leader, 'maintenance/status')).raftTerm;
       const before = await term();
@@ -131,14 +146,14 @@ export const clusterSettings = {
     ['4s', true],
     ['8s', false],
   ),
-  'compact-hash-check-time': effect(
+  'compact-hash-check-time': mediumEffect(
     logs('finished compaction hash check', sixSeconds, {
       featureGates: gates('CompactHashCheck=true'),
     }),
     ['4s', true],
     ['8s', false],
   ),
-  'downgrade-check-time': effect(
+  'downgrade-check-time': mediumEffect(
     logs('remotes server has mismatching etcd version', async (etcd) => {
       await etcd.advance('1s');
       await mustPost(etcd, 'maintenance/downgrade', { action: 'ENABLE', version: '3.6' });
@@ -147,10 +162,13 @@ export const clusterSettings = {
     ['4s', true],
     ['8s', false],
   ),
-  'ext-skip-data-check': testedIn(
-    'test/cluster/sim/operated/data-check.medium.test.ts',
-    'serves despite its different data if %s is set',
-  ),
+  'ext-skip-data-check': [
+    realTimeEffect(comparesData, [false, true], [true, false]),
+    testedIn(
+      'test/cluster/sim/operated/data-check.medium.test.ts',
+      'serves despite its different data if %s is set',
+    ),
+  ],
   'feature-gates': [
     effect(
       logs('finished compaction hash check', sixSeconds, { compactHashCheckTime: 4000 }),

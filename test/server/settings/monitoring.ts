@@ -60,13 +60,17 @@ export const monitoringSettings = {
     ['info', [first]],
     ['warn', []],
   ),
-  'log-format': effect(
+  'log-format': mediumEffect(
     filesWith(/\tinfo\t/, { logOutputs: [first] }),
     ['console', [first]],
     ['json', []],
   ),
   'enable-log-rotation': mediumEffect(logFileCount, [true, 2], [false, 1]),
-  'log-rotation-config-json': effect(logFileCount, ['{"maxsize":1}', 2], ['{"maxsize":2}', 1]),
+  'log-rotation-config-json': mediumEffect(
+    logFileCount,
+    ['{"maxsize":1}', 2],
+    ['{"maxsize":2}', 1],
+  ),
   'ext-audit-log-path': effect(filesWith(/Put/), [first, [first]], [second, [second]]),
   'warning-apply-duration': effect(
     logs('apply request took too long', put, { time: 'real' }),

@@ -77,7 +77,7 @@ export const storageSettings = {
   'wal-dir': placesFiles('.wal'),
   'unsafe-no-fsync': effect(syncsOnEventLoop, [false, true], [true, false]),
   'ext-wal-sync-in-pool': mediumEffect(syncsOnEventLoop, [false, true], [true, false]),
-  'snapshot-count': effect(
+  'snapshot-count': mediumEffect(
     logs('saved snapshot to disk', (etcd) => overwrite(etcd, 10).then(() => etcd.advance('2s'))),
     [8, true],
     [30, false],
@@ -152,7 +152,7 @@ export const storageSettings = {
     [MIB, expect.stringContaining('database space exceeded')],
     [2 * MIB, 'ok'],
   ),
-  'ext-space-warning-percent': effect(
+  'ext-space-warning-percent': mediumEffect(
     logs(
       'database size is near the quota',
       (etcd) => overwrite(etcd, 1, MIB / 2).then(() => etcd.advance('2s')),

@@ -17,7 +17,7 @@ import {
 } from '../../../src/index.ts';
 import { Authority, ecKeys } from '../../support/certificates.ts';
 import { freeUrl } from '../../support/member-flags.ts';
-import { effect, type Observer, type Table } from './entry.ts';
+import { effect, mediumEffect, type Observer, type Table } from './entry.ts';
 import { launch, onMember, outcomeOf, starts } from './members.ts';
 import { ask, listening } from './sockets.ts';
 
@@ -106,6 +106,11 @@ async function certificateAt([url = '']: readonly string[]): Promise<PeerCertifi
   return certificate;
 }
 
+/** Observes whether a member starts and completes a handshake: 'ok', or the message of the error. */
+function servesTls(port: 'clientUrls' | 'peerUrls', options: EtcdOptions): Observer {
+  return (setting) => outcomeOf(onMember((etcd) => certificateAt(etcd[port]), options)(setting));
+}
+
 /** Observes what Alice, who is a user, and Bob, who is not, get with only their certificates. */
 function asUsers(read: (etcd: Etcd, tls: ConnectionOptions) => unknown): Observer {
   const tlsOf = ({ cert, key }: typeof alice) => ({ ca: ca.cert, cert, key });
@@ -169,7 +174,7 @@ export const tlsSettings = {
   'cert-file': choosesCertificate(
     onMember(async (etcd) => (await certificateAt(etcd.clientUrls)).subject.CN, CLIENT),
   ),
-  'key-file': needsMatchingKey(starts(CLIENT)),
+  'key-file': needsMatchingKey(servesTls('clientUrls', CLIENT)),
   'trusted-ca-file': [
     effect(
       admits(['client', 'metrics'], { alice, stranger, anonymous }),
@@ -227,10 +232,16 @@ export const tlsSettings = {
     [false, { client: ANY_ADDRESS, metrics: ['alice'] }],
     [true, { client: ANY_ADDRESS, metrics: ANY_ADDRESS }],
   ),
-  'client-cert-file': choosesCertificate(dialsToJoin({ clientKeyFile: alice.keyFile })),
+  'client-cert-file': choosesCertificate(
+    dialsToJoin({
+      certFile: stranger.certFile,
+      keyFile: stranger.keyFile,
+      clientKeyFile: alice.keyFile,
+    }),
+  ),
   'client-key-file': needsMatchingKey(starts({ ...CLIENT, clientCertFile: bob.certFile })),
   'auto-tls': effect(
-    starts({ listenClientUrls: HTTPS }),
+    servesTls('clientUrls', { listenClientUrls: HTTPS }),
     [true, 'ok'],
     [false, expect.stringContaining('must be provided for client url')],
   ),
@@ -241,7 +252,7 @@ export const tlsSettings = {
     ),
     choosesCertificate(dialsPeer()),
   ],
-  'peer-key-file': needsMatchingKey(starts(PEER)),
+  'peer-key-file': needsMatchingKey(servesTls('peerUrls', PEER)),
   'peer-trusted-ca-file': [
     effect(
       admits(['peer'], { alice, stranger, anonymous }, { peerClientCertAuth: true }),
@@ -276,15 +287,21 @@ export const tlsSettings = {
     [false, { peer: ['alice'] }],
     [true, { peer: ANY_ADDRESS }],
   ),
-  'peer-client-cert-file': choosesCertificate(dialsPeer({ peerClientKeyFile: alice.keyFile })),
+  'peer-client-cert-file': choosesCertificate(
+    dialsPeer({
+      peerCertFile: stranger.certFile,
+      peerKeyFile: stranger.keyFile,
+      peerClientKeyFile: alice.keyFile,
+    }),
+  ),
   'peer-client-key-file': needsMatchingKey(starts({ ...PEER, peerClientCertFile: bob.certFile })),
   'peer-auto-tls': effect(
-    starts({ listenPeerUrls: HTTPS }),
+    servesTls('peerUrls', { listenPeerUrls: HTTPS }),
     [true, 'ok'],
     [false, expect.stringContaining('cannot listen on TLS')],
   ),
 
-  'self-signed-cert-validity': effect(
+  'self-signed-cert-validity': mediumEffect(
     onMember(
       async (etcd) => {
         const { valid_to: end } = await certificateAt(etcd.clientUrls);
