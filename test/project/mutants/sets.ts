@@ -30,6 +30,25 @@ const API_JUDGES = [
   /^test\/cluster\/sim\/(cancelled-calls|paused-clients|stalled-leases)\./,
 ];
 
+const DATA = /^src\/(storage|cluster)\//;
+const DATA_JUDGES = [
+  DATA,
+  /^src\/(repair|cli\/etcdutl)\//,
+  /^test\/storage\//,
+  /^test\/kit\/(embed-cluster|embed-join|idle-leases|joint-changes)\./,
+  /^test\/server\/maintenance\./,
+  /^test\/cluster\/sim\/(stalled-leases|stuck-joint-change|unstarted-voters)\./,
+];
+
+const ACCESS = /^src\/(member|tls|peer|v2\/http)\//;
+const ACCESS_JUDGES = [
+  /^src\/(member|tls|peer|v2)\//,
+  /^test\/server\/(access|settings|reads|v2)/,
+  /^test\/cluster\/tls-cluster\./,
+  /^test\/kit\/(embed-cluster|embed-join)\./,
+  /^test\/storage\/(exchange|syncs)/,
+];
+
 const UNIT = /(?<!\.(medium|slow|long|bench|cluster|compat|package|scale|ui))\.test\.ts$/;
 const UNIT_OR_MEDIUM = /(?<!\.slow|\.long)\.test\.ts$/;
 
@@ -43,4 +62,6 @@ export const SETS: ReadonlyMap<string, MutantSet> = new Map([
     { mutated: CORE, judges: (all) => [...matching(all, UNIT_OR_MEDIUM, CORE_JUDGES), SEEDS] },
   ],
   ['api', { mutated: API, judges: (all) => matching(all, UNIT, API_JUDGES) }],
+  ['data', { mutated: DATA, judges: (all) => matching(all, UNIT, DATA_JUDGES) }],
+  ['access', { mutated: ACCESS, judges: (all) => matching(all, UNIT, ACCESS_JUDGES) }],
 ]);
