@@ -80,6 +80,12 @@ export const limits = {
   engineWriteBufferBytes: withinMemory(8 * MIB, 1 / 64),
   /** Values of at least this size are stored in separate files, outside LevelDB's tables. */
   largeValueBytesMin: 1 * KIB,
+  /** A file of large values is finished once it has at least this size. */
+  valueFileBytes: 32 * MIB,
+  /** Large values wait in memory until they have this size in all, or their batch commits. */
+  valuePendingBytesMax: 8 * MIB,
+  /** Target size of a bulk-loaded table, which is the smallest unit that LevelDB compacts. */
+  engineTableBytes: 8 * MIB,
   /**
    * Milliseconds between flushes under light load. etcd commits its backend ten times as often, but
    * staged writes are already durable in the WAL, and every flush delays the WAL's fsyncs.

@@ -10,6 +10,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { type FileHandle, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { limits } from '../base/limits.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { fdatasync } from '../platform/file-sync.ts';
 import { corrupt } from './errors.ts';
@@ -24,14 +25,11 @@ import {
 } from './value-reader.ts';
 
 export const ENTRY_HEADER_BYTES = 8;
-/** `drain` ends the current file once it has at least this size. */
-const FILE_BYTES = 32 * 1024 * 1024;
 /**
  * A value file is garbage-collected only if its dead bytes exceed the allowed fraction of its size
  * by at least this margin.
  */
 const GARBAGE_BYTES_MIN = 64 * 1024;
-const PENDING_BYTES_MAX = 8 * 1024 * 1024;
 
 export interface ValueFile {
   readonly number: number;
@@ -147,11 +145,14 @@ export class ValueFiles {
   get needsDrain(): boolean {
     if (this.#tail === null) return false;
     const { file, writtenBytes } = this.#tail;
-    return file.bytes >= FILE_BYTES || file.bytes - writtenBytes >= PENDING_BYTES_MAX;
+    return (
+      file.bytes >= limits.valueFileBytes ||
+      file.bytes - writtenBytes >= limits.valuePendingBytesMax
+    );
   }
 
   drain(): Promise<void> {
-    return (this.#tail?.file.bytes ?? 0) >= FILE_BYTES ? this.endTail() : this.#write();
+    return (this.#tail?.file.bytes ?? 0) >= limits.valueFileBytes ? this.endTail() : this.#write();
   }
 
   /** Makes all appended values durable. */

@@ -12,14 +12,13 @@
 import { join } from 'node:path';
 import { assert } from '../../base/assert.ts';
 import { copyBytes } from '../../base/bytes.ts';
+import { limits } from '../../base/limits.ts';
 import type { PackedRows } from '../../base/packed-rows.ts';
 import { createFile } from '../files.ts';
 import { Tag } from './directory.ts';
 import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './log.ts';
 import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './tables.ts';
 
-/** Target size of a table, which is the smallest unit that LevelDB compacts. */
-const TABLE_BYTES = 8 * 1024 * 1024;
 /** Target size of a block. Reading one row costs reading its whole block. */
 const BLOCK_BYTES = 8 * 1024;
 /** The most tables written concurrently. It is low because WAL syncs queue behind these writes. */
@@ -89,7 +88,7 @@ class TableWriter {
   }
 
   get isFull(): boolean {
-    return this.#at >= TABLE_BYTES;
+    return this.#at >= limits.engineTableBytes;
   }
 
   /** Adds rows from `from` on until the block is full. Returns the index of the next row. */
@@ -132,7 +131,7 @@ class TableWriter {
   #ensureCapacity(bytes: number): void {
     const needed = this.#at + bytes + BLOCK_BYTES;
     if (needed <= this.#bytes.length) return;
-    const larger = Buffer.allocUnsafeSlow(needed + TABLE_BYTES);
+    const larger = Buffer.allocUnsafeSlow(needed + limits.engineTableBytes);
     this.#bytes.copy(larger, 0, 0, this.#at);
     this.#bytes = larger;
   }
