@@ -560,7 +560,7 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   async #membersChanged(): Promise<void> {
     const group = this.#group;
     const { dataDir } = group.plan.settings;
-    if (dataDir !== undefined) writeMembersFile(dataDir, group.hosts);
+    if (dataDir !== undefined) await writeMembersFile(dataDir, group.hosts);
     if (this.#client === null) this.#client = group.connect(this.#allClientUrls());
     else this.#client.setEndpoints(this.#allClientUrls());
     await group.rerouteLinks();

@@ -7,6 +7,7 @@ import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { programName } from '../../../base/program-name.ts';
 import { ValueError } from '../../../config/go-text.ts';
+import { systemDisk } from '../../../platform/disk.ts';
 
 export type StoredMembers = readonly {
   readonly name: string;
@@ -47,9 +48,10 @@ function parse(path: string): StoredMembers {
   throw new ValueError(invalid);
 }
 
-export function writeMembersFile(dataDir: string, members: StoredMembers): void {
+export async function writeMembersFile(dataDir: string, members: StoredMembers): Promise<void> {
   const path = join(dataDir, FILE);
   const entries = members.map(({ name, peerUrls }) => ({ name, peerUrls }));
   writeFileSync(`${path}.tmp`, `${JSON.stringify(entries)}\n`, { flush: true });
   renameSync(`${path}.tmp`, path);
+  await systemDisk.syncDir(dataDir);
 }
