@@ -337,6 +337,7 @@ describe('opening a WAL', () => {
     const reason = 'frame longer than the file';
     expect(repaired).toEqual({ file: segmentFile(0, 0), offset, bytes: 100, reason });
     expect(wal.extents()[0]?.end).toBe(offset + 32);
+    expect((await disk.take()).join()).toContain(`sync,write ${offset}+32,sync,`);
   });
 });
 

@@ -34,7 +34,8 @@ const DATA = /^src\/(storage|cluster)\//;
 const DATA_JUDGES = [
   DATA,
   /^src\/(repair|cli\/etcdutl)\//,
-  /^test\/storage\//,
+  // The list of syncs is checked by line numbers, which instrumented code does not keep.
+  /^test\/storage\/(?!syncs\/list)/,
   /^test\/kit\/(embed-cluster|embed-join|idle-leases|joint-changes)\./,
   /^test\/server\/maintenance\./,
   /^test\/cluster\/sim\/(stalled-leases|stuck-joint-change|unstarted-voters)\./,
@@ -46,7 +47,7 @@ const ACCESS_JUDGES = [
   /^test\/server\/(access|settings|reads|v2)/,
   /^test\/cluster\/tls-cluster\./,
   /^test\/kit\/(embed-cluster|embed-join)\./,
-  /^test\/storage\/(exchange|syncs)/,
+  /^test\/storage\/(exchange|syncs\/losses)/,
 ];
 
 const UNIT = /(?<!\.(medium|slow|long|bench|cluster|compat|package|scale|ui))\.test\.ts$/;
