@@ -1,5 +1,7 @@
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { type EtcdCluster, startCluster } from '../index.ts';
+import { silentLog } from '../log/log.ts';
+import { createAutoPromotion } from './auto-promotion.ts';
 
 const PROMOTING = { time: 'manual', extAutoPromoteLearners: true } as const;
 
@@ -38,3 +40,36 @@ it('auto-promotion does not promote a learner that has the whole log but is down
   await cluster.restart(name);
   expect(await learnersAfterWaiting(cluster)).toBe(0);
 });
+
+it.each([
+  [1, {}],
+  [0, { name: '' }],
+  [0, { sinceMs: 1 }],
+  [0, { sinceMs: null }],
+  [0, { recentActive: false }],
+  [0, { match: 99 }],
+])(
+  'auto-promotion proposes %i promotions of a ready learner, changed by %j',
+  async (count, change) => {
+    const ready = {
+      id: 2n,
+      isLearner: true,
+      name: 'm2',
+      sinceMs: 0,
+      recentActive: true,
+      match: 100,
+    };
+    const learner = { ...ready, ...change };
+    const replica = {
+      isLeader: true,
+      commit: 100,
+      peers: { activeSinceMs: () => learner.sinceMs },
+      raftStatus: () => ({ progress: [learner] }),
+      view: () => ({ members: { list: () => [learner] } }),
+    };
+    const promote = vi.fn();
+    const tick = createAutoPromotion(replica as never, { promote }, silentLog());
+    await Promise.all([tick(5000), tick(5000)]);
+    expect(promote).toHaveBeenCalledTimes(count);
+  },
+);

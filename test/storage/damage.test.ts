@@ -6,8 +6,9 @@ import type { RowWrite } from '../../src/base/ports.ts';
 import type { RowKey } from '../../src/base/types.ts';
 import { formatText } from '../../src/storage/format.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
+import { parseLog } from '../../src/storage/leveldb-format/log.ts';
 import { copyIntactPrefix } from '../../src/storage/open-copy.ts';
-import { storedKey } from '../../src/storage/record.ts';
+import { Keys, latin1, storedKey } from '../../src/storage/record.ts';
 import { withLevel } from './legacy-writer.ts';
 import { ALL, del, filesIn, fingerprint, put, rowsOf, scratch, walked } from './rows.ts';
 
@@ -70,6 +71,51 @@ describe('at startup', () => {
     },
   );
 
+  it("a batch that is missing from the middle of LevelDB's log is detected", async () => {
+    await write(...rowsOf('k', 3, 500).map((row) => [row]));
+    await rm(join(path, 'LAST-BATCH'));
+    const file = join(path, (await readdir(path)).find((name) => name.endsWith('.log')) ?? '');
+    const log = await readFile(file);
+    const [first, second] = parseLog(log).records;
+    await writeFile(file, [log.subarray(0, first?.end), log.subarray(second?.end)]);
+    await expectRefusal(file);
+  });
+
+  it('a damaged batch before an intact one is detected without the file LAST-BATCH', async () => {
+    await write([put('k', 500)], [put('l', 500)]);
+    await rm(join(path, 'LAST-BATCH'));
+    await expectRefusal(await flip(put('k', 500)));
+  });
+
+  it('a damaged table is detected', async () => {
+    await write(rowsOf('k', 30, 500));
+    await write();
+    await expectRefusal(await flip(put('k10015', 500)));
+  });
+
+  it('a value file that is truncated by one byte is detected', async () => {
+    await write([put('k', 2000)]);
+    const file = join(path, 'large', '1');
+    await writeFile(file, (await readFile(file)).subarray(0, -1));
+    await expect(open()).rejects.toMatchObject({ ...CORRUPT, path: file });
+  });
+
+  it('a changed generation in FORMAT is detected, as it is by a scrub', async () => {
+    const engine = await open();
+    await writeFile(join(path, 'FORMAT'), formatText(0).replace(':0', ':1'));
+    await expect(engine.scrub(unpaced)).rejects.toMatchObject(CORRUPT);
+    expect(onDamage).toHaveBeenCalledOnce();
+    await engine.close();
+    await expectRefusal(join(path, 'FORMAT'));
+  });
+
+  it('no older state is recovered from a backend with a damaged value', async () => {
+    await write([put('k', 2000)]);
+    await flip(put('k', 2000));
+    await expect(copyIntactPrefix(path, `${path}.copy`)).rejects.toMatchObject(CORRUPT);
+    expect(await readdir(join(path, '..'))).toEqual(['db']);
+  });
+
   it('a MANIFEST that is truncated by one byte is detected as damage', async () => {
     await write([put('k', 500)]);
     const file = join(path, (await readFile(join(path, 'CURRENT'), 'utf8')).trim());
@@ -114,6 +160,15 @@ it.each([500, 5000])(
     await expect(engine.scrub(unpaced)).rejects.toMatchObject({ path: file });
   },
 );
+
+it('read-ahead does not serve a damaged record', async () => {
+  const rows = rowsOf('kkkkkkkk', 200, 100);
+  await write(rows);
+  const engine = await open();
+  await flip(put('kkkkkkkk10190', 100));
+  const read = rows.map(({ key }) => engine.readAhead(key));
+  expect([read[8], read[190]]).toEqual([rows[8]?.value, null]);
+});
 
 describe('in LevelDB tables with valid checksums', () => {
   const rows = [...rowsOf('k', 1500, 20), put('o', 20)];
@@ -162,15 +217,30 @@ describe('in LevelDB tables with valid checksums', () => {
     await tamper(key, await recordOf('k10701'));
     const engine = await open();
     expect(() => engine.get(key)).toThrow('does not match its checksum');
+    expect(onDamage).toHaveBeenCalledOnce();
+    expect(() => engine.describe(key)).toThrow('does not match its checksum');
+    await expect(engine.write([del({ key })])).rejects.toMatchObject(CORRUPT);
   });
 
-  it('a record that reverted to an older version is detected as damage', async () => {
-    await write(rows);
-    const record = await recordOf('o');
-    await write([put('o', 20, 1)]);
-    await tamper('o', record);
-    await expect(open()).rejects.toMatchObject(CORRUPT);
+  it('a digest that is missing together with its records is detected as damage', async () => {
+    await write([put(key, 20)]);
+    await withLevel(path, (db) =>
+      db.clear({ gte: latin1(Keys.DIGEST), lt: latin1(`${Keys.DIGEST}l`) }),
+    );
+    await tamper(key, undefined);
+    await expect(open()).rejects.toThrow('a digest is missing');
   });
+
+  it.each(['a', 'o'])(
+    'a record "%s" that reverted to an older version is detected as damage',
+    async (name) => {
+      await write([put(name, 20)]);
+      const record = await recordOf(name);
+      await write([put(name, 20, 1)]);
+      await tamper(name, record);
+      await expect(open()).rejects.toMatchObject(CORRUPT);
+    },
+  );
 });
 
 describe('in the files that store large values', () => {
