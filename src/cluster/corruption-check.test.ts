@@ -271,6 +271,15 @@ describe('the compaction hash check', () => {
     ]);
   });
 
+  it.each([
+    ['differs', told(50, 9, 30)],
+    ['is down', new Error('down')],
+  ])('does not take two of four members for a majority if the fourth %s', async (_, fourth) => {
+    answers = [() => told(50, 4, 30), () => told(50, 9, 30), () => fourth];
+    await start().check.compactions();
+    expect(raised).toEqual([0n]);
+  });
+
   it('raises no alarm in a single-member cluster', async () => {
     const { check, lines } = start();
     await check.compactions();

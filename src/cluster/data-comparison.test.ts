@@ -26,7 +26,7 @@ function hashOf({ writes, compactRevision = -1 }: Store, at: number) {
 }
 
 /** The first store is the local one, and the second is the leader's. */
-async function compare(stores: readonly Store[], overrides = {}) {
+async function compare(stores: readonly Store[], overrides = {}, local = {}) {
   const at = (url: string) => stores[Number(url)] as Store;
   const own = at('0');
   const read = async (store: Store) =>
@@ -43,6 +43,7 @@ async function compare(stores: readonly Store[], overrides = {}) {
       view: () => ({ store: hashOf(own, 0), members: { list: () => members } }),
       hashKv: async (revision: number) => hashOf(own, revision),
       readBarrier: () => read(own),
+      ...local,
     },
     peers: {
       members: async (url: string) => ({ clusterId: 1n, members, ...at(url) }),
@@ -113,6 +114,14 @@ it('a data comparison draws no conclusion from the stored hash of a compaction a
   expect((await compare([{ writes: 'a' }, { writes: 'a' }], { hashKv })).results).toEqual([
     'unknown',
   ]);
+});
+
+it.each([
+  ['has no leader', { lead: null }],
+  ['cannot confirm that it is current', { readBarrier: () => Promise.reject(errors.timeout) }],
+])('equal or longer histories prove nothing to a member that %s', async (_, local) => {
+  const stores = [{ writes: 'a' }, { writes: 'a' }, { writes: 'ab' }];
+  expect((await compare(stores, {}, local)).results).toEqual(['unknown', 'unknown']);
 });
 
 it('a data comparison does not count a learner towards a quorum', async () => {

@@ -173,6 +173,13 @@ describe('joining an existing cluster', () => {
     ]);
   });
 
+  it('treats the WAL as lost if the peers know that the member has run', async () => {
+    const started = (host: number) => ({ name: `m${host}`, clientUrls: [url(host)] });
+    const list = [NEW_ID, ID2, ID3].map((id, i) => member(id, i + 1, started(i + 1)));
+    members.set(url(2), { clusterId: CLUSTER, members: list });
+    expect(await start(existing)).toMatchObject({ memberId: NEW_ID, hasLostWal: true });
+  });
+
   it('tries peers in order, and logs those that do not respond', async () => {
     members.delete(url(2));
     await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });

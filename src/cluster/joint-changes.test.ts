@@ -92,6 +92,14 @@ describe('joint membership changes', () => {
     expect(cluster.joint).toHaveLength(1);
   });
 
+  it('count neither removed nor unstarted voters towards that quorum', async () => {
+    disconnect(2);
+    await expect(joint()([remove(3), add(5000)])).rejects.toBe(errors.unhealthy);
+    cluster = await FakeCluster.of(2);
+    cluster.add({ id: memberId(3), name: '' });
+    await expect(joint()([remove(2)])).rejects.toBe(errors.memberNotEnoughStarted);
+  });
+
   it('never remove all voters', async () => {
     const all = [remove(1), remove(2), remove(3)];
     await expect(joint()(all)).rejects.toBe(errors.memberNotEnoughStarted);

@@ -260,6 +260,20 @@ describe('RowTable', () => {
     expect(text(table.get(row('k1')))).toBe('listed');
   });
 
+  it('sums all changes but deleted revisions, which each member compacts at its own pace', async () => {
+    const table = await RowTable.open(new MemoryEngine(), { keepsSums: true });
+    const changesSums = (change: () => void) => {
+      const before = JSON.stringify(table.writes?.sums);
+      change();
+      return JSON.stringify(table.writes?.sums) !== before;
+    };
+    for (const bucket of [buckets.key, buckets.lease]) {
+      const key = row(`${bucket.letter}1`);
+      expect(changesSums(() => table.put(key, bytes('v')))).toBe(true);
+      expect(changesSums(() => table.delete(key))).toBe(bucket !== buckets.key);
+    }
+  });
+
   it('asserts that an append-only row is written once', async () => {
     const table = await RowTable.open(new MemoryEngine());
     table.put(row('k1'), bytes('x'));

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { RowWrite } from '../../src/base/ports.ts';
 import type { RowKey } from '../../src/base/types.ts';
+import { DamagedBackend } from '../../src/storage/damaged-backend.ts';
 import { formatText } from '../../src/storage/format.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { parseLog } from '../../src/storage/leveldb-format/log.ts';
@@ -85,6 +86,22 @@ describe('at startup', () => {
     await write([put('k', 500)], [put('l', 500)]);
     await rm(join(path, 'LAST-BATCH'));
     await expectRefusal(await flip(put('k', 500)));
+  });
+
+  it('the last MANIFEST record is dropped only if a power loss explains its missing table', async () => {
+    const engine = await open();
+    await engine.write(rowsOf('k', 200, 900));
+    const before = await filesIn(path);
+    // A view makes LevelDB turn a long log into a table.
+    await walked(engine);
+    await engine.close();
+    const names = [...(await filesIn(path)).keys()];
+    const table = join(path, names.findLast((name) => name.endsWith('.ldb')) ?? '');
+    await rm(table);
+    await expectRefusal(table);
+    for (const [name, content] of before)
+      if (name.endsWith('.log')) await writeFile(join(path, name), content);
+    expect(await (await open()).scan(ALL)).toHaveLength(200);
   });
 
   it('a damaged table is detected', async () => {
@@ -241,6 +258,26 @@ describe('in LevelDB tables with valid checksums', () => {
       await expect(open()).rejects.toMatchObject(CORRUPT);
     },
   );
+});
+
+it('the remains of a damaged backend lack exactly its deleted and damaged rows', async () => {
+  const [small, large, deleted] = [put('k1', 500), put('m1', 2000), put('m2', 500)];
+  await write([put('k0', 500), small, large, deleted]);
+  await write([del(deleted), put('m3', 500)]);
+  await flip(large);
+  // A single flipped bit in a table would be corrected.
+  for (const offset of [30, 31]) await flip(small, offset);
+  const remains = await DamagedBackend.open(path);
+  const found = [];
+  for await (const { rows, isComplete } of remains?.digestRanges() ?? []) {
+    for (const row of rows)
+      found.push([row.key, (await remains?.valueOf(row))?.length, isComplete]);
+  }
+  expect(found).toEqual([
+    ['k0', 500, false],
+    ['m1', undefined, true],
+    ['m3', 500, true],
+  ]);
 });
 
 describe('in the files that store large values', () => {

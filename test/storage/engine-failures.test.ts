@@ -57,6 +57,21 @@ it('short writes to value files and tables are continued', async () => {
   await expectAfterRestart(A, B, C);
 });
 
+it('the value file of a failed batch does not block the writes after a restart', async () => {
+  await expectAfterRestart(A);
+  vi.spyOn(await fileHandles(), 'writev').mockRejectedValueOnce(new Error('no space'));
+  await expect(engine.write([B])).rejects.toMatchObject(FAILED);
+  await expectAfterRestart(A);
+  await engine.write([B]);
+  await expectAfterRestart(A, B);
+});
+
+it('a snapshot fails with the error of a table that cannot be written', async () => {
+  await mkdir(`${path}/1/000002.ldb`, { recursive: true });
+  await expect(engine.beginReplacement([PackedRows.of(ALL, [C])])).rejects.toThrow('EEXIST');
+  await expectAfterRestart(A);
+});
+
 it('no batch is accepted after the switch to a snapshot has failed', async () => {
   const replacement = await engine.beginReplacement();
   await mkdir(`${path}/FORMAT.tmp`);

@@ -10,7 +10,7 @@ import { seededRandom } from '../../src/platform/random.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { MemoryEngine } from '../../src/storage/memory-engine.ts';
 import { RowTable } from '../../src/storage/rows.ts';
-import { ALL, del, digestMatches, fingerprint, put, scratch } from './rows.ts';
+import { ALL, del, digestMatches, fingerprint, put, rowsOf, scratch, walked } from './rows.ts';
 
 Object.assign(limits, {
   valueFileBytes: 250_000,
@@ -28,7 +28,7 @@ async function rowsIn(walk: AsyncIterable<PackedRows>): Promise<Row[]> {
 }
 
 /** Like the network, this source uses its memory again. */
-function* arriving(rows: readonly Row[]): Generator<PackedRows> {
+async function* arriving(rows: readonly Row[]): AsyncGenerator<PackedRows> {
   for (let at = 0; at < rows.length; at += 10) {
     const some = PackedRows.of(ALL, rows.slice(at, at + 10));
     yield some;
@@ -132,4 +132,38 @@ it('rows in LevelDB do too, match their digests, and leave no value file once de
   await last.write((await last.scan(ALL)).map(del));
   expect(await readdir(`${path}/1/large`)).toEqual([]);
   expect(onDamage).not.toHaveBeenCalled();
+});
+
+it('digests that are split and merged still match their rows after a restart', async () => {
+  const path = await scratch(onTestFinished);
+  const rows = rowsOf('m', 1200, 4);
+  const kept = rows.filter((_, i) => i % 4 === 0);
+  for (const [batch, expected] of [
+    [rows.toReversed(), rows],
+    [rows.filter((_, i) => i % 4 > 0).map(del), kept],
+    [kept.slice(-1), kept],
+  ] as const) {
+    const engine = await LevelEngine.open(path, { syncs: false });
+    await engine.write(batch);
+    expect(await engine.scan({ ...ALL, from: 'm' as RowKey })).toHaveLength(expected.length);
+    expect(fingerprint(await walked(engine))).toBe(fingerprint(expected));
+    await engine.write([]);
+    await engine.close();
+  }
+  expect(await digestMatches(path)).toEqual(['same']);
+});
+
+it('a snapshot keeps keys and values of every length, and the batches that follow it', async () => {
+  const engine = await LevelEngine.open(await scratch(onTestFinished), { syncs: false });
+  onTestFinished(() => engine.close());
+  const lengths = [...Array(260).keys(), 20_000];
+  const rows = lengths.map((length) => put(`k${'\0'.repeat(length)}`, length));
+  const replacement = await engine.beginReplacement(arriving(rows));
+  await replacement.write([put('m', 1)]);
+  await replacement.commit(() => {});
+  rows.push(put('m', 1));
+  expect(fingerprint(await walked(engine))).toBe(fingerprint(rows));
+  const read = (key: RowKey) => engine.readAhead(key) ?? engine.get(key);
+  for (const get of [read, (key: RowKey) => engine.get(key)])
+    expect(rows.filter(({ key, value }) => !value.equals(get(key) ?? Buffer.of(1)))).toEqual([]);
 });

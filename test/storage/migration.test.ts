@@ -3,6 +3,7 @@ import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
+import { parseLog } from '../../src/storage/leveldb-format/log.ts';
 import { RowTable } from '../../src/storage/rows.ts';
 import { bytes, PREFIX, pointer, withLevel, writeLegacy } from './legacy-writer.ts';
 import { ALL, filesIn, fingerprint, rowsOf, scratch } from './rows.ts';
@@ -40,6 +41,15 @@ it.each([
   const path = await scratch(onTestFinished);
   await writeLegacy(join(path, current), ROWS);
   await writeLegacy(join(path, unfinished), ROWS.slice(9));
+  expect(await migrate(path)).toEqual(WHOLE);
+});
+
+it('migration picks the newest database directory that is marked as current', async () => {
+  const path = await scratch(onTestFinished);
+  for (const [name, rows] of Object.entries({ 9: ROWS.slice(9), 10: ROWS })) {
+    await writeLegacy(join(path, name), rows);
+    await writeFile(join(path, name, 'current'), '', { flag: 'a' });
+  }
   expect(await migrate(path)).toEqual(WHOLE);
 });
 
@@ -81,6 +91,16 @@ it.each([/\.log$/, /\.ldb$/, /^large/, /^MANIFEST/, /^CURRENT/])(
     }
   },
 );
+
+it.each([0, 1])('migration fails if batch %i of the log is missing', async (i) => {
+  const path = await scratch(onTestFinished);
+  await writeLegacy(path, ROWS.slice(0, 5));
+  const file = join(path, (await readdir(path)).find((name) => name.endsWith('.log')) ?? '');
+  const log = await readFile(file);
+  const starts = [0, ...parseLog(log).records.map(({ end }) => end)];
+  await writeFile(file, Buffer.concat([log.subarray(0, starts[i]), log.subarray(starts[i + 1])]));
+  await expect(migrate(path)).rejects.toThrow('a batch is missing');
+});
 
 it('migration refuses a database that is in use', async () => {
   const path = await scratch(onTestFinished);

@@ -2,6 +2,7 @@
 import './recorder.ts';
 import { existsSync } from 'node:fs';
 import { expect, it } from 'vitest';
+import { startEtcd } from '../../../src/index.ts';
 import { BACKEND } from './backend-scenarios.ts';
 import { FILES } from './file-scenarios.ts';
 import { record, type Scenario } from './losses.ts';
@@ -30,3 +31,11 @@ it.each(Object.entries(SCENARIOS).filter(([name]) => TESTS.includes(name)))(
     expect(missing.map(({ site }) => site)).toEqual([]);
   },
 );
+
+it('a member in memory keeps its data directory in a simulated power loss', async () => {
+  await using etcd = await startEtcd();
+  await etcd.client.put('key', 'value');
+  await etcd.crash();
+  await etcd.restart();
+  expect(await etcd.dump()).toEqual({ key: 'value' });
+});
