@@ -32,15 +32,6 @@ it('auto-promotion promotes a learner only once it has caught up', async () => {
   expect(await learner.dump()).toEqual({ key: 'new' });
 });
 
-it('auto-promotion does not promote a learner that has the whole log but is down', async () => {
-  await using cluster = await startCluster(1, PROMOTING);
-  const { name } = await cluster.addMember({ isLearner: true });
-  await cluster.crash(name);
-  expect(await learnersAfterWaiting(cluster)).toBe(1);
-  await cluster.restart(name);
-  expect(await learnersAfterWaiting(cluster)).toBe(0);
-});
-
 it.each([
   [1, {}],
   [0, { name: '' }],

@@ -11,7 +11,7 @@ import { parseLog } from '../../src/storage/leveldb-format/log.ts';
 import { copyIntactPrefix } from '../../src/storage/open-copy.ts';
 import { Keys, latin1, storedKey } from '../../src/storage/record.ts';
 import { withLevel } from './legacy-writer.ts';
-import { ALL, del, filesIn, fingerprint, put, rowsOf, scratch, walked } from './rows.ts';
+import { ALL, del, filesIn, fingerprint, hashesIn, put, rowsOf, scratch, walked } from './rows.ts';
 
 const CORRUPT = { kind: 'corrupt' };
 const unpaced = async () => {};
@@ -48,9 +48,9 @@ async function flip({ value }: { value: Buffer }, offset = 30) {
 }
 
 async function expectRefusal(file: string, kind = 'corrupt') {
-  const before = await filesIn(path);
+  const before = await hashesIn(path);
   await expect(open()).rejects.toMatchObject({ kind, path: file });
-  expect(await filesIn(path)).toEqual(before);
+  expect(await hashesIn(path)).toEqual(before);
 }
 
 async function expectNoBulkRead(engine: LevelEngine) {

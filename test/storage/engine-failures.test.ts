@@ -5,7 +5,7 @@ import { PackedRows } from '../../src/base/packed-rows.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { isFileLocked, tryLock } from '../../src/storage/lock.ts';
 import { withCopy } from '../../src/storage/open-copy.ts';
-import { ALL, del, filesIn, fingerprint, put, scratch } from './rows.ts';
+import { ALL, del, fingerprint, hashesIn, put, scratch } from './rows.ts';
 
 const [A, B, C] = [put('a', 2000), put('b', 2000), put('c', 10)];
 const FAILED = { kind: 'failed' };
@@ -129,9 +129,9 @@ it('a second engine is refused, and removes no snapshot that the first is loadin
 
 it('a write to a copy leaves the original unchanged', async () => {
   await engine.close();
-  const before = await filesIn(path);
+  const before = await hashesIn(path);
   await withCopy(path, {}, (copy) => copy.write([del(A)]));
-  expect(await filesIn(path)).toEqual(before);
+  expect(await hashesIn(path)).toEqual(before);
 });
 
 it('a directory has one lock at a time, also under another path', async () => {

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { systemDisk } from '../../src/platform/disk.ts';
 import { FROM_WAL, type Node, newNodes, remove } from './nodes.ts';
-import { filesIn } from './rows.ts';
+import { hashesIn } from './rows.ts';
 
 async function stoppedNode(): Promise<Node> {
   const [node] = (await newNodes(1)) as [Node];
@@ -31,13 +31,13 @@ it.each(['db.next', 'db.damaged', 'db'])(
   async (name) => {
     const node = await stoppedNode();
     await remove(join(node.db, 'CURRENT'));
-    const damaged = await filesIn(node.db);
+    const damaged = await hashesIn(node.db);
     await startUntilRenameTo(node, name);
-    const kept = [node.db, `${node.db}.damaged`].filter((path) => existsSync(path)).map(filesIn);
+    const kept = [node.db, `${node.db}.damaged`].filter((path) => existsSync(path)).map(hashesIn);
     expect(await Promise.all(kept), 'the files of the damaged backend').toEqual([damaged]);
     await node.start();
     expect(await node.etcd.client.get('key')).toBe('value');
-    expect(await filesIn(`${node.db}.damaged`)).toEqual(damaged);
+    expect(await hashesIn(`${node.db}.damaged`)).toEqual(damaged);
   },
 );
 

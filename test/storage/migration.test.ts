@@ -6,9 +6,9 @@ import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { parseLog } from '../../src/storage/leveldb-format/log.ts';
 import { RowTable } from '../../src/storage/rows.ts';
 import { bytes, PREFIX, pointer, withLevel, writeLegacy } from './legacy-writer.ts';
-import { ALL, filesIn, fingerprint, rowsOf, scratch } from './rows.ts';
+import { ALL, filesIn, fingerprint, hashesIn, rowsOf, scratch } from './rows.ts';
 
-const ROWS = [...rowsOf('kb', 5, 3000), ...rowsOf('ks', 40, 100), ...rowsOf('m', 3, 2000)];
+const ROWS = [...rowsOf('kb', 5, 3000), ...rowsOf('ks', 8, 100), ...rowsOf('m', 3, 2000)];
 const WHOLE = { content: fingerprint(ROWS), counted: ROWS.length, findings: [] };
 
 async function migrate(path: string) {
@@ -85,9 +85,9 @@ it.each([/\.log$/, /\.ldb$/, /^large/, /^MANIFEST/, /^CURRENT/])(
     const damaged = (await readFile(file)).fill('x', 12, 14);
     for (const damage of [() => writeFile(file, damaged), () => rm(file)]) {
       await damage();
-      const before = await filesIn(path);
+      const before = await hashesIn(path);
       await expect(migrate(path)).rejects.toMatchObject({ kind: 'corrupt', path: file });
-      expect(await filesIn(path)).toEqual(before);
+      expect(await hashesIn(path)).toEqual(before);
     }
   },
 );

@@ -69,6 +69,12 @@ export async function filesIn(root: string): Promise<Map<string, Buffer>> {
   return files;
 }
 
+/** The same files by their hashes, which `toEqual` compares much faster than buffers. */
+export async function hashesIn(root: string): Promise<string[]> {
+  const hashOf = (content: Buffer) => createHash('sha1').update(content).digest('hex');
+  return [...(await filesIn(root))].map(([name, content]) => `${name} ${hashOf(content)}`);
+}
+
 /** Pass `onTestFinished` or `afterAll`. */
 export async function scratch(after: (remove: () => Promise<void>) => void): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'etcd-storage-'));
