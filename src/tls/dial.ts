@@ -7,6 +7,7 @@ import { Agent } from 'node:https';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
+import { detached } from '../base/copy-pool.ts';
 import { normalizePem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { hostnameProblem, realTimeMs } from './certificate.ts';
@@ -65,7 +66,8 @@ export function connectVerified(given: ConnectionOptions, host: string): TLSSock
   const trust = secureContext ? trustOf(secureContext) : trustIn(ca);
   const all = {
     ...options,
-    ...(trust && Buffer.isBuffer(own) && { cert: Buffer.from(trust.toPresent(own.toString())) }),
+    ...(trust &&
+      Buffer.isBuffer(own) && { cert: detached(Buffer.from(trust.toPresent(own.toString()))) }),
   };
   if (options.rejectUnauthorized === false) return connect(all);
   const socket = connectTls(all);
@@ -124,14 +126,15 @@ function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number)
 
 /**
  * Re-encodes the options `ca`, `cert`, `key` and `crl` with only their valid PEM blocks, so that
- * OpenSSL reads the same blocks as our own parser.
+ * OpenSSL reads the same blocks as our own parser. A socket keeps its options until it closes, so
+ * they must not lie in Node's Buffer pool.
  */
 export function withNormalPem(options: ConnectionOptions): ConnectionOptions {
   const normal = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(normal);
-    if (typeof value === 'string') return normalizePem(value);
+    if (typeof value === 'string') return detached(normalizePem(value));
     if (!ArrayBuffer.isView(value)) return value;
-    return normalizePem(Buffer.from(value.buffer, value.byteOffset, value.byteLength));
+    return detached(normalizePem(Buffer.from(value.buffer, value.byteOffset, value.byteLength)));
   };
   const given = (['ca', 'cert', 'key', 'crl'] as const).filter((name) => options[name]);
   return { ...options, ...Object.fromEntries(given.map((name) => [name, normal(options[name])])) };

@@ -19,6 +19,7 @@ import { OverloadQueue, type QueuedClient } from '../base/flow/overload-queue.ts
 import { limits } from '../base/limits.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
+import { alpnProtocols } from './alpn.ts';
 import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
 import { chainProblem } from './chain.ts';
 import { ClientHello } from './client-hello.ts';
@@ -312,7 +313,7 @@ class Handshake {
       secureContext,
       requestCert: requiresCertificate,
       rejectUnauthorized: requiresCertificate,
-      ALPNProtocols: [...protocols],
+      ALPNProtocols: alpnProtocols(protocols),
     });
     this.#socket = socket;
     const onError = (error: Error): void => {

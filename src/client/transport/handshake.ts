@@ -2,6 +2,7 @@
 
 import { isIP, type Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
+import { alpnProtocols } from '../../tls/alpn.ts';
 import { connectVerified } from '../../tls/dial.ts';
 import { handshakeError } from '../../tls/go-errors.ts';
 import type { TlsOptions } from '../runtime.ts';
@@ -30,7 +31,7 @@ export function tlsHandshake(
       // SNI allows only host names, not IP addresses.
       ...(isIP(host) === 0 ? { servername: host } : {}),
       ...tls,
-      ALPNProtocols: ['h2'],
+      ALPNProtocols: alpnProtocols(['h2']),
     };
     const socket = connectVerified(options, host);
     socket.once('close', () => fail('EOF'));

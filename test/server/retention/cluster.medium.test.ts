@@ -4,13 +4,15 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { createSecureContext } from 'node:tls';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { must } from '../../../src/base/assert.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { type Etcd, startCluster, startEtcd } from '../../../src/index.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
+import { Authority } from '../../support/certificates.ts';
 import { allocateUnrelated, FACTOR, SEED, valueSize } from './generated.ts';
 import { KINDS, type Target } from './kinds.ts';
 
@@ -23,6 +25,22 @@ const STEP_BYTES = 400;
 /** For what no budget counts: scratch buffers, partly used slabs, the key index and the WAL. */
 const FIXED_BYTES = 1024 * 1024;
 
+/** With an intermediate CA, Node 20 takes the path that records each handshake. */
+const authority = new Authority();
+const team = new Authority('team', { issuer: authority });
+const leaf = team.issue();
+const tls = { ca: authority.cert, cert: leaf.cert + team.cert, key: leaf.key };
+const certFile = team.file('chain', tls.cert);
+const MUTUAL_TLS = {
+  certFile,
+  keyFile: leaf.keyFile,
+  trustedCaFile: authority.certFile,
+  peerCertFile: certFile,
+  peerKeyFile: leaf.keyFile,
+  peerTrustedCaFile: authority.certFile,
+  connectOptions: { tls },
+};
+
 async function bufferBytes(): Promise<number> {
   // Finalizers run after a collection, and dead buffers are freed in the background.
   for (let i = 0; i < 3; i++) {
@@ -33,18 +51,19 @@ async function bufferBytes(): Promise<number> {
 }
 
 /** Time stands still, so nothing expires and staged rows stay. */
-async function startMembers() {
+async function startMembers(options = {}) {
   // The kit would warn about the calls that are left waiting on purpose.
   const warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
   onTestFinished(() => warn.mockRestore());
-  const cluster = await startCluster(3, { time: 'manual', enableV2: true });
+  const cluster = await startCluster(3, { ...options, time: 'manual', enableV2: true });
   onTestFinished(() => cluster.close());
   await cluster.advance('5s');
   return { cluster, targets: cluster.names.map((name) => targetOf(cluster.member(name))) };
 }
 
-function targetOf({ client, clientUrls }: Etcd): Target {
-  return { client, url: must(clientUrls[0], 'a member has a URL') };
+function targetOf({ client, clientUrls, connectOptions }: Etcd): Target {
+  const secureContext = connectOptions.tls ? createSecureContext(tls) : undefined;
+  return { client, url: must(clientUrls[0], 'a member has a URL'), connectOptions, secureContext };
 }
 
 async function expectWithinBudgets(
@@ -69,14 +88,22 @@ async function expectWithinBudgets(
   expect(grown).toBeLessThan(FACTOR * counted + FIXED_BYTES);
 }
 
-it.for(Object.entries(KINDS))('%s retain only memory that the budgets count', async ([, kind]) => {
-  const { targets } = await startMembers();
-  await expectWithinBudgets(targets, [kind], STEPS);
-});
+describe.each([
+  ['without TLS', {}],
+  ['with mutual TLS', MUTUAL_TLS],
+])('%s,', (_, options) => {
+  it.for(Object.entries(KINDS))(
+    '%s retain only memory that the budgets count',
+    async ([, kind]) => {
+      const { targets } = await startMembers(options);
+      await expectWithinBudgets(targets, [kind], STEPS);
+    },
+  );
 
-it('a mix of all workloads retains only memory that the budgets count', async () => {
-  const { targets } = await startMembers();
-  await expectWithinBudgets(targets, Object.values(KINDS), 5 * STEPS);
+  it('a mix of all workloads retains only memory that the budgets count', async () => {
+    const { targets } = await startMembers(options);
+    await expectWithinBudgets(targets, Object.values(KINDS), 5 * STEPS);
+  });
 });
 
 it('a member with a data directory retains only memory that the budgets count', async () => {
