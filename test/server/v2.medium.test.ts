@@ -5,7 +5,6 @@ import { Agent } from 'node:http';
 import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createInterface } from 'node:readline';
 import { text as readText } from 'node:stream/consumers';
 import { expect, it, onTestFinished } from 'vitest';
 import { execute } from '../../src/cli/commands/command-line.ts';
@@ -88,30 +87,6 @@ it('v2 TTLs count down and keys expire on time after random refreshes and delete
     expect(found).toEqual(new Map([...ttls].filter(([, ttl]) => ttl > second)));
     await etcd.advance('1s');
   }
-});
-
-it('a v2 streaming watch sends past and new events once each, and omits refreshes and hidden keys', async () => {
-  await using etcd = await startEtcd(V2);
-  const { index } = await send(etcd, 'PUT /keys/d/a');
-  await send(etcd, 'PUT /keys/d/b');
-  const stream = await openV2(
-    urlOf(etcd),
-    `GET /keys/d?wait=true&stream=true&recursive=true&waitIndex=${index}`,
-  );
-  for (const line of [
-    'PUT /keys/d/a?refresh=true&ttl=9',
-    'PUT /keys/d/_h',
-    'DELETE /keys/d?recursive=true',
-    'PUT /keys/d',
-  ]) {
-    await send(etcd, line);
-  }
-  const events: string[] = [];
-  for await (const line of createInterface(stream)) {
-    const { action, node } = JSON.parse(line);
-    if (events.push(`${action} ${node.key}`) === 4) break;
-  }
-  expect(events).toEqual(['set /d/a', 'set /d/b', 'delete /d', 'set /d']);
 });
 
 it('a member drops v2 long polls whose clients disconnect, and ends the remaining ones at shutdown', async () => {

@@ -91,7 +91,7 @@ function watchClient({ clock, config }: Context, { client, response }: Exchange)
     response.destroyed || client.destroyed || (isHalfClosed && clock.monotonic() > patientUntilMs);
 }
 
-function routesOf(context: Context, polls: LongPolls): readonly Route[] {
+export function routesOf(context: Context, polls: LongPolls): readonly Route[] {
   const { replication, passwords } = context;
   const accounts = new Accounts(replication, passwords);
   const keys = new Keys(context, accounts, polls);

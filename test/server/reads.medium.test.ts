@@ -1,0 +1,3 @@
+import { describeReads } from './reads.ts';
+
+describeReads(['JSON', 'WebSocket', 'grpc-proxy', 'gateway']);
