@@ -1,12 +1,11 @@
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, statSync } from 'node:fs';
 import { connect, type OutgoingHttpHeaders } from 'node:http2';
-import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
-import { Authority, type Certificate } from '../../test/support/certificates.ts';
+import { Authority } from '../../test/support/certificates.ts';
 import { type Etcd, startEtcd } from '../kit/embed/member.ts';
 import type { EtcdOptions } from '../kit/embed/options.ts';
 
@@ -24,42 +23,11 @@ async function start(options: EtcdOptions): Promise<Etcd> {
   return running;
 }
 
-function ask(url: string, path: string, as: Authority, cert: Certificate | null): Promise<string> {
-  const tls = cert === null ? {} : { cert: cert.cert, key: cert.key };
-  return new Promise((resolve, reject) => {
-    const asked = request(`${url}${path}`, { ca: as.cert, agent: false, ...tls }, (response) => {
-      let text = '';
-      response.on('data', (chunk: Buffer) => {
-        text += chunk.toString();
-      });
-      response.on('end', () => resolve(text));
-    });
-    asked.on('error', reject);
-    asked.end();
-  });
-}
-
 describe('an embedded member with certificates', () => {
-  it('serves HTTPS only to clients with a certificate', async () => {
-    const authority = new Authority();
-    const { certFile, keyFile } = authority.issue();
-    const { clientUrls } = await start({
-      listenClientUrls: HTTPS,
-      certFile,
-      keyFile,
-      trustedCaFile: authority.certFile,
-      hostWhitelist: ['other.example'],
-    });
-    const [url = ''] = clientUrls;
-    const health = '{"health":"true","reason":""}';
-    expect(await ask(url, '/health', authority, authority.issue())).toBe(health);
-    await expect(ask(url, '/health', authority, null)).rejects.toThrow();
-    await expect(ask(url, '/health', authority, new Authority().issue())).rejects.toThrow();
-  });
-
   it('serves non-gRPC HTTP/2, and plaintext on the same port', async () => {
     const authority = new Authority();
-    const { certFile, keyFile } = authority.issue();
+    const { cert, keyFile } = authority.issue();
+    const certFile = authority.file('chain', cert + authority.cert);
     const { clientUrls } = await start({
       listenClientUrls: ['http://127.0.0.1:0', ...HTTPS],
       certFile,
@@ -122,6 +90,9 @@ it('a member reuses its auto-TLS certificate after a restart', async () => {
     readFileSync(join(dataDir, 'fixtures', 'client', name), 'utf8');
   await start(options);
   const [cert, key] = [made('cert.pem'), made('key.pem')];
+  if (process.platform !== 'win32') {
+    expect(statSync(join(dataDir, 'fixtures/client/key.pem')).mode & 0o077).toBe(0);
+  }
   await running?.close();
   await start(options);
   expect([made('cert.pem'), made('key.pem')]).toEqual([cert, key]);

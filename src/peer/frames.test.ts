@@ -1,8 +1,10 @@
 // Tests both stream codecs against traffic captured from etcd 3.4.23 (members m1 and m3 of three),
 // and against malformed input.
+import { deepStrictEqual } from 'node:assert';
 import { readFileSync } from 'node:fs';
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
+import { omitStackTraces } from '../../test/support/stack-traces.ts';
 import { limits } from '../base/limits.ts';
 import type { MemberId } from '../base/types.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
@@ -226,7 +228,8 @@ describe('a msgapp stream', () => {
     ];
     const bytes = encoded(new AppendEncoder(), messages);
     for (const step of [3, 1000, bytes.length]) {
-      expect(decoded(appendDecoder(M1, M3), bytes, step)).toEqual(messages);
+      // `toEqual` would take over a second to compare these bytes.
+      deepStrictEqual(decoded(appendDecoder(M1, M3), bytes, step), messages);
     }
     expect(bytes.length).toBeLessThan(messages.reduce((sum, m) => sum + messageBytesMax(m), 0));
   });
@@ -324,6 +327,7 @@ describe('with fuzzed input,', () => {
   };
 
   it.each(['message', 'msgapp'])('a %s stream throws only decoding errors', (kind) => {
+    omitStackTraces();
     const good = streams[kind] as Buffer;
     const make = makers[kind] as (onFrame: OnFrame) => FrameDecoder;
     for (let seed = 1; seed <= 3000; seed++) {

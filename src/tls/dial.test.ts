@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads';
 import { expect, it, onTestFinished } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
-import { clientContext, verifyingAgent } from './dial.ts';
+import { clientContext, connectVerified, verifyingAgent } from './dial.ts';
 import { thisNode } from './presented.ts';
 
 /** An HTTPS server for a thread, which sets `responded` once it has sent its ServerHello. */
@@ -80,3 +80,13 @@ it.each([true, false])(
     await once(socket, 'close');
   },
 );
+
+it('a client without a CA of its own refuses a server that Node does not trust', async () => {
+  const { cert, key } = new Authority().issue();
+  const server = createServer({ cert, key });
+  onTestFinished(() => void server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { address: host, port } = server.address() as AddressInfo;
+  const socket = connectVerified({ host, port }, host).end();
+  await expect(once(socket.resume(), 'close')).rejects.toThrow('unknown authority');
+});

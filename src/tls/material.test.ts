@@ -5,6 +5,8 @@ import { Authority, ecKeys, extension, pem, rsaKeys } from '../../test/support/c
 import { Material } from './material.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
 
+const RSA_KEYS = rsaKeys(2048);
+
 const ca = new Authority();
 const good = ca.issue();
 const log = { info: vi.fn(), warn: vi.fn() };
@@ -101,7 +103,7 @@ it('loading TLS files warns that etcd would refuse a TRUSTED CERTIFICATE block o
     ca.file('padded', pem(label, Buffer.concat([der, Buffer.from([0x30, 0])])));
   const { raw } = new X509Certificate(good.cert);
   expectWarning({ ...good, certFile: padded('CERTIFICATE', raw) }, 'followed by other data');
-  const keys = rsaKeys(2048);
+  const keys = RSA_KEYS;
   const rsa = ca.issue({ keys });
   const keyFileOf = (type: 'pkcs1' | 'pkcs8'): string =>
     padded('RSA PRIVATE KEY', keys.privateKey.export({ type, format: 'der' }));
@@ -110,7 +112,7 @@ it('loading TLS files warns that etcd would refuse a TRUSTED CERTIFICATE block o
 });
 
 it("loading TLS files refuses a private key whose type differs from the certificate's", () => {
-  const { keyFile } = ca.issue({ keys: rsaKeys(2048) });
+  const { keyFile } = ca.issue({ keys: RSA_KEYS });
   expect(load({ ...good, keyFile })).toThrow('tls: private key does not match public key');
 });
 

@@ -1,151 +1,37 @@
 import { execFileSync } from 'node:child_process';
-import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
-import { type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls';
-import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import {
-  Authority,
-  type Certificate,
-  extension,
-  pem,
-  Usage,
-} from '../../test/support/certificates.ts';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { connect as connectTls } from 'node:tls';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { Authority, extension, Usage } from '../../test/support/certificates.ts';
 import { SAVED_AS } from '../../test/support/saved-files.ts';
+import {
+  accepted,
+  answer,
+  authority,
+  clients,
+  closed,
+  type Given,
+  heard,
+  infoOf,
+  lines,
+  log,
+  own,
+  plain,
+  port,
+  rejection,
+  serve,
+  server,
+} from '../../test/support/tls-server.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
 import { FairQueue } from '../base/flow/fair-queue.ts';
 import { limits } from '../base/limits.ts';
-import { createLog } from '../log/lines.ts';
 import { silentLog } from '../log/log.ts';
-import { sourceProblem } from './certificate.ts';
 import { Material } from './material.ts';
 import { thisNode } from './presented.ts';
-import { type Protocols, ServerTls, type ServerTlsOptions } from './server-tls.ts';
-import { NO_TLS, type TlsInfo } from './tls-info.ts';
+import { type Protocols, ServerTls } from './server-tls.ts';
 import { der, Tag } from './x509.ts';
-
-let authority: Authority;
-let own: Certificate;
-let server: Server;
-let clients: Socket[];
-let lines: Record<string, unknown>[];
-let onLine: () => void;
-let accepted: string[];
-
-beforeEach(() => {
-  authority = new Authority();
-  own = authority.issue({ commonName: 'server' });
-  clients = [];
-  lines = [];
-  accepted = [];
-  onLine = () => undefined;
-});
-
-afterEach(async () => {
-  for (const client of clients) client.destroy();
-  await new Promise((resolve) => server.close(resolve));
-});
-
-const log = createLog({
-  level: 'debug',
-  format: 'json',
-  outputs: ['default'],
-  write(line) {
-    lines.push(JSON.parse(line));
-    onLine();
-  },
-});
-
-const infoOf = (more: Partial<TlsInfo> = {}): TlsInfo => ({
-  ...NO_TLS,
-  certFile: own.certFile,
-  keyFile: own.keyFile,
-  trustedCaFile: authority.certFile,
-  minVersion: 'TLS1.2',
-  ...more,
-});
-
-interface Given extends Partial<Omit<ServerTlsOptions, 'info'>> {
-  readonly info?: Partial<TlsInfo>;
-  readonly protocols?: Protocols;
-}
-
-/** A server that sends "hello" and the common name to each accepted client. */
-async function serve(given: Given = {}): Promise<ServerTls> {
-  const { info, protocols = ['http/1.1', 'h2'], ...rest } = given;
-  const tls = new ServerTls({
-    info: infoOf(info),
-    endpoint: 'client',
-    checksSource: false,
-    log,
-    boundary: quietBoundary(),
-    fairQueue: new FairQueue({ monotonic: () => performance.now(), defer: setImmediate }),
-    now: Date.now,
-    ...rest,
-  });
-  server = createServer({ pauseOnConnect: true }, (raw) => {
-    clients.push(raw);
-    raw.on('error', () => undefined);
-    tls.accept(raw, protocols, (socket, commonName) => {
-      accepted.push(commonName);
-      socket.end(`hello ${commonName}`);
-    });
-  });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return tls;
-}
-
-const port = (): number => (server.address() as AddressInfo).port;
-
-/** Returns the server's greeting for this client certificate, or an error code. */
-async function answer(cert: Certificate | null, more: ConnectionOptions = {}): Promise<string> {
-  const socket = connectTls({
-    host: '127.0.0.1',
-    port: port(),
-    ca: authority.cert,
-    ...(cert === null ? {} : { cert: cert.cert, key: cert.key }),
-    ...more,
-  });
-  return heard(socket);
-}
-
-function heard(socket: Socket | TLSSocket): Promise<string> {
-  clients.push(socket);
-  let text = '';
-  return new Promise((resolve) => {
-    socket.on('data', (chunk: Buffer) => {
-      text += chunk.toString();
-    });
-    socket.on('error', (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message));
-    socket.on('close', () => resolve(text));
-  });
-}
-
-function plain(bytes: string | Buffer): Socket {
-  const socket = connect(port(), '127.0.0.1');
-  clients.push(socket);
-  socket.on('error', () => undefined);
-  socket.write(bytes);
-  return socket;
-}
-
-/** Also when it was reset, since the client may have been writing. */
-function closed(socket: Socket): Promise<void> {
-  return new Promise((resolve) => socket.once('close', () => resolve()));
-}
-
-/** The next line that says that a connection was rejected. */
-async function rejection(): Promise<Record<string, unknown>> {
-  for (;;) {
-    const found = lines.find(({ msg }) => String(msg).startsWith('rejected connection'));
-    if (found !== undefined) return found;
-    await new Promise<void>((resolve) => {
-      onLine = resolve;
-    });
-  }
-}
 
 it('the TLS server closes only the affected connection if certificate verification throws', async () => {
   const now = vi.fn(Date.now).mockImplementationOnce(() => {
@@ -161,7 +47,7 @@ const VERSIONS = ['TLSv1.3', 'TLSv1.2'] as const;
 
 it('the TLS server closes only the affected connection if handling its ClientHello throws', async () => {
   const boundary = quietBoundary();
-  // An ALPN name cannot be this long, so Node throws.
+  // An ALPN name cannot be this long.
   const impossible = ['x'.repeat(256)] as unknown as Protocols;
   await serve({ boundary, protocols: impossible });
   expect(await answer(null)).toBe('ECONNRESET');
@@ -234,119 +120,6 @@ describe.each(VERSIONS)('a client that connects with %s', (version) => {
   });
 });
 
-describe("a client certificate's common name", () => {
-  it('identifies a user only with --client-cert-auth', async () => {
-    const cert = authority.issue({ commonName: 'alice' });
-    await serve({ info: { clientCertAuth: true } });
-    expect(await answer(cert)).toBe('hello alice');
-    await new Promise((resolve) => server.close(resolve));
-    await serve();
-    expect(await answer(cert)).toBe('hello ');
-  });
-
-  it('must be in the list of allowed common names', async () => {
-    await serve({ info: { allowedCns: ['alice', 'bob'] } });
-    expect(await answer(authority.issue({ commonName: 'bob' }))).toBe('hello ');
-    expect(await answer(authority.issue({ commonName: 'eve' }))).not.toContain('hello');
-    expect(await rejection()).toMatchObject({ error: 'client certificate authentication failed' });
-  });
-});
-
-it('the TLS server accepts a client certificate that has an allowed host name', async () => {
-  await serve({ info: { allowedHostnames: ['a.example', '10.0.0.1'] } });
-  expect(await answer(authority.issue({ names: ['*.example'] }))).toBe('hello ');
-  expect(await answer(authority.issue({ names: ['10.0.0.1'] }))).toBe('hello ');
-  expect(await answer(authority.issue({ names: ['b.a.example'] }))).not.toContain('hello');
-});
-
-it('a client certificate for the name "*" does not match an allowed host name', async () => {
-  await serve({ info: { allowedHostnames: ['localhost'] } });
-  expect(await answer(authority.issue({ names: ['LOCALHOST'] }))).toBe('hello ');
-  expect(await answer(authority.issue({ names: ['*'] }))).not.toContain('hello');
-});
-
-describe('a revocation list (CRL)', () => {
-  const serial = Buffer.from('00f1e2', 'hex');
-
-  it.each(['DER', 'PEM'])(
-    'in %s format rejects revoked certificates, and is reloaded when it changes',
-    async (form) => {
-      const cert = authority.issue({ serial });
-      const encode = (list: Buffer): string | Buffer =>
-        form === 'DER' ? list : pem('X509 CRL', list);
-      const crlFile = authority.file('crl', encode(authority.revoke([Buffer.from([7])])));
-      await serve({ info: { crlFile } });
-      expect(await answer(cert)).toBe('hello ');
-      writeFileSync(crlFile, encode(authority.revoke([Buffer.from([7]), serial])));
-      expect(await answer(cert)).not.toContain('hello');
-      expect(await rejection()).toMatchObject({
-        error: 'transport: certificate serial f1e2 revoked',
-      });
-    },
-  );
-
-  it.each([
-    ['is gone', null, /^open .*: no such file or directory$/],
-    ['is garbage', 'garbage', /^x509: malformed crl$/],
-    ['ends early', Buffer.from('3082010a300d', 'hex'), /^x509: malformed crl$/],
-  ])('that %s rejects all clients', async (_what, content, error) => {
-    const crlFile = content === null ? '/nowhere/crl' : authority.file('crl', content);
-    await serve({ info: { crlFile } });
-    expect(await answer(authority.issue())).not.toContain('hello');
-    expect((await rejection())['error']).toMatch(error);
-  });
-});
-
-describe("a connecting peer's IP address", () => {
-  const resolver = {
-    names: async () => ['known.example.'],
-    addresses: async (name: string) => {
-      if (name === 'here.example') return ['127.0.0.1'];
-      throw new Error(`lookup ${name}: no such host`);
-    },
-  };
-
-  it.each([
-    [['127.0.0.1'], null],
-    [[], null],
-    [['10.0.0.1', '10.0.0.2'], 'x509: certificate is valid for 10.0.0.1, 10.0.0.2, not 127.0.0.1'],
-    [['10.0.0.1', 'known.example'], null],
-    [['*.example'], null],
-    [['here.example'], null],
-    [
-      ['there.example'],
-      'tls: "127.0.0.1" does not match any of DNSNames ["there.example"] ' +
-        '(lookup there.example: no such host)',
-    ],
-  ])("is checked against the certificate's names %j", async (names, error) => {
-    await serve({ checksSource: true, resolver, endpoint: 'peer' });
-    const said = await answer(authority.issue({ names }));
-    if (error === null) return expect(said).toBe('hello ');
-    expect(said).not.toContain('hello');
-    expect(await rejection()).toMatchObject({
-      msg: 'rejected connection on peer endpoint',
-      error,
-    });
-  });
-
-  it("is checked against its certificate even if OpenSSL cannot read the certificate's names", async () => {
-    await serve({ checksSource: true });
-    const names = der(Tag.SEQUENCE, der(0x87, Buffer.from([10, 0, 0, 1])), der(0xa0));
-    const cert = authority.issue({ extensions: () => [extension('2.5.29.17', names)] });
-    const problem = await sourceProblem(new X509Certificate(cert.cert), '127.0.0.1', resolver);
-    expect(problem).toBe('x509: certificate is valid for 10.0.0.1, not 127.0.0.1');
-    expect(await answer(cert, { ciphers: 'DEFAULT:@SECLEVEL=0' })).not.toContain('hello');
-  });
-
-  it('is accepted on one matching certificate name without waiting for the DNS lookup of another', async () => {
-    const never = new Promise<string[]>(() => undefined);
-    const addresses = async (name: string) => (name === 'alive.example' ? ['127.0.0.1'] : never);
-    await serve({ checksSource: true, resolver: { names: () => never, addresses } });
-    const shared = authority.issue({ names: ['dead.example', 'alive.example'] });
-    expect(await answer(shared)).toBe('hello ');
-  });
-});
-
 describe('when certificates have no key identifiers,', () => {
   const commonName = 'test authority';
 
@@ -412,9 +185,9 @@ describe('when certificates have no key identifiers,', () => {
   it('a server that trusts same-subject CAs sends the intermediate certificate from its CA file', async () => {
     const team = (): Authority => new Authority('team', { issuer: authority });
     const [old, next] = [team(), team()];
-    own = next.issue();
+    const { certFile, keyFile } = next.issue();
     writeFileSync(authority.certFile, old.cert + next.cert + authority.cert);
-    await serve();
+    await serve({ info: { certFile, keyFile } });
     expect(await answer(authority.issue())).toBe('hello ');
   });
 
@@ -689,8 +462,18 @@ describe('the TLS server', () => {
     };
     expect(await chosen(['h2'])).toBe('h2');
     expect(await chosen(['h2', 'http/1.1'])).toBe('http/1.1');
+    expect(await chosen(['unknown', 'h2'])).toBe('h2');
     expect(await chosen([])).toBe(false);
   });
+
+  it.each(VERSIONS)(
+    'sends an alert if a %s client offers only unknown protocols',
+    async (maxVersion) => {
+      await serve();
+      const offered = { maxVersion, ALPNProtocols: ['unknown'] };
+      expect(await answer(authority.issue(), offered)).toMatch(/_ALERT_NO_APPLICATION_PROTOCOL$/);
+    },
+  );
 
   it.each([
     ['TLS 1.2 when only 1.3 is spoken', { minVersion: 'TLS1.3' }, { maxVersion: 'TLSv1.2' }],
@@ -716,24 +499,6 @@ describe('the TLS server', () => {
     await serve({ info: { cipherSuites: ['TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256'] } });
     const offered = { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-SHA256' } as const;
     expect(await answer(authority.issue(), offered)).toBe('hello ');
-  });
-
-  it.each(VERSIONS)('does not resume %s sessions', async (version) => {
-    await serve();
-    const cert = authority.issue();
-    const options = { maxVersion: version, cert: cert.cert, key: cert.key, ca: authority.cert };
-    const first = connectTls({ host: '127.0.0.1', port: port(), ...options });
-    let session: Buffer | undefined;
-    first.on('session', (given: Buffer) => {
-      session = given;
-    });
-    await heard(first);
-    session ??= first.getSession();
-    const reused = session === undefined ? {} : { session };
-    const second = connectTls({ host: '127.0.0.1', port: port(), ...options, ...reused });
-    await once(second, 'secureConnect');
-    expect(second.isSessionReused()).toBe(false);
-    expect(await heard(second)).toBe('hello ');
   });
 });
 
@@ -775,23 +540,6 @@ describe("the server's TLS files", () => {
     expect(await answer(cert)).toBe('hello ');
   });
 
-  it('are reloaded when the CAs change, and the old CAs are kept if the new CA file is invalid', async () => {
-    await serve();
-    const [former, next] = [authority.issue(), new Authority('next')];
-    const newcomer = next.issue();
-    expect(await answer(newcomer)).not.toContain('hello');
-    writeFileSync(authority.certFile, authority.cert + next.cert);
-    expect(await answer(newcomer)).toBe('hello ');
-    expect(await answer(former)).toBe('hello ');
-    writeFileSync(
-      authority.certFile,
-      '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n',
-    );
-    expect(await answer(newcomer)).toBe('hello ');
-    writeFileSync(authority.certFile, next.cert);
-    expect(await answer(former)).not.toContain('hello');
-  });
-
   it.each([
     [{ keyFile: '' }, /^KeyFile and CertFile must both be present\[key: , cert: .+\]$/],
     [{ certFile: '/nowhere' }, /^open \/nowhere: no such file or directory$/],
@@ -802,7 +550,6 @@ describe("the server's TLS files", () => {
       /^AllowedCNs and AllowedHostnames are mutually exclusive \(cns=\["a"\], hostnames=\["b"\]\)$/,
     ],
   ])('cause a startup error if they are invalid (settings: %j)', (info, text) => {
-    server = createServer();
     const make = (): ServerTls =>
       new ServerTls({
         info: infoOf(info),

@@ -1,6 +1,6 @@
 // `extJoin` in the test kit, which reaches the endpoints through grpc-js.
 
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 
 it.each([
@@ -32,4 +32,16 @@ it("a member joins in manual time even if the leader's first append arrives befo
   await using member = await startEtcd({ time: 'manual', extJoin: link.clientUrls });
   await member.client.put('reply', 'value');
   expect(await initialMember.client.get('reply')).toBe('value');
+});
+
+it('a second process with the name of a running member does not replace it, and a removed member stops', async () => {
+  const onRemoved = vi.fn();
+  await using initialMember = await startEtcd({ name: 'founder', strictReconfigCheck: false });
+  const options = { name: 'joiner', extJoin: initialMember.clientUrls };
+  await using member = await startEtcd({ ...options, onRemoved });
+  // With the same client URLs, only the peer port can show that the member is running.
+  const copy = startEtcd({ ...options, advertiseClientUrls: member.clientUrls });
+  await expect(copy).rejects.toThrow('is running');
+  await initialMember.client.rpc.memberRemove({ id: BigInt(`0x${member.memberId}`) });
+  await expect.poll(() => onRemoved).toHaveBeenCalledOnce();
 });

@@ -54,17 +54,6 @@ describe('a single member', () => {
     expect(await node.state()).toEqual(state);
   });
 
-  it('does not repeat --force-new-cluster after a rebuild', async () => {
-    const { leader: node } = await cluster(1, 'new', SCRUB);
-    await node.etcd.close();
-    await node.start({ ...SCRUB, forceNewCluster: true });
-    const { rpc } = node.etcd.client;
-    await rpc.memberAdd({ peerUrls: [`http://127.0.0.1:${await freePort()}`], isLearner: true });
-    await damageValue(node);
-    await node.healed(FROM_WAL);
-    expect((await rpc.memberList({})).members).toHaveLength(2);
-  });
-
   it('that was restored from a snapshot refuses to start if its backend is deleted', async () => {
     const { leader: node } = await cluster(1, 'restored');
     await node.etcd.close();

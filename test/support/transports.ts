@@ -179,3 +179,35 @@ export async function pass(clock: HandClock, holds: () => boolean): Promise<void
     for (let i = 0; i < 20; i++) await clock.settle();
   }
 }
+
+export async function two(
+  options: Partial<NodeOptions> = {},
+): Promise<[TransportNode, TransportNode]> {
+  const nodes = [
+    await start({ id: 0xa1n, ...options }),
+    await start({ id: 0xb2n, ...options }),
+  ] as const;
+  await meet(...nodes);
+  return [...nodes];
+}
+
+export function heartbeat(
+  from: TransportNode,
+  to: { readonly id: MemberId },
+  commit: number,
+): Message {
+  const context = Buffer.from('ctx');
+  return { type: 'heartbeat', from: from.id, to: to.id, term: 7, commit, context };
+}
+
+export function append(
+  from: TransportNode,
+  to: { readonly id: MemberId },
+  index: number,
+  bytes = 100,
+): Message {
+  const data = Buffer.alloc(bytes, index);
+  const entries = [{ type: 'normal', term: 7, index: index + 1, data }] as const;
+  const [term, logTerm] = [7, 7];
+  return { type: 'app', from: from.id, to: to.id, term, index, logTerm, entries, commit: index };
+}
