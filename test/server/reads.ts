@@ -9,6 +9,8 @@ import { type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
 import { poll } from '../support/until.ts';
 import { type Outcome, type Send, TRANSPORTS, type Transport } from './call-transports.ts';
 
+/** The proxy retries for a second of real time, in which manual time advances by many minutes. */
+const TTL_SECONDS = 1_000_000;
 const LEASE = '7';
 /** With `LEASE`, the first key holds the lock and leads the election, so no call waits for them. */
 const QUEUE = { name: btoa('e'), lease: LEASE };
@@ -146,14 +148,19 @@ async function expectRefused(
 }
 
 async function start(names: readonly TransportName[]): Promise<void> {
-  cluster = await startCluster(3, { time: 'manual', bcryptCost: 4, behaveAs: 'etcd-node' });
+  cluster = await startCluster(3, {
+    time: 'manual',
+    bcryptCost: 4,
+    authTokenTtl: TTL_SECONDS,
+    behaveAs: 'etcd-node',
+  });
   const leader = await cluster.leader();
   follower = cluster.member(leader.name === 'm1' ? 'm2' : 'm1');
   const url = must(follower.clientUrls[0], 'a URL');
   for (const transport of new Set([TRANSPORTS.gRPC, ...names.map((name) => TRANSPORTS[name])])) {
     senders.set(transport, await transport.open(url, (cleanup) => cleanups.push(cleanup)));
   }
-  await asRoot('Lease/LeaseGrant', { ID: LEASE, TTL: 3600 });
+  await asRoot('Lease/LeaseGrant', { ID: LEASE, TTL: TTL_SECONDS });
   await asRoot('Auth/RoleAdd', { name: 'writer' });
   await grant('writer', 'WRITE', WHOLE);
   const users = Object.keys(tokens) as User[];
@@ -250,7 +257,10 @@ export function describeReads(names: readonly TransportName[]): void {
     it.each(allReads.filter((row) => !row.mayBeStale))(
       'fails a linearizable $method call over $over that reads $way',
       (row) => {
-        const error = expect.stringMatching(/request timed out|no leader/);
+        // A write gets the last error if it arrives after the follower has lost its leader.
+        const error = expect.stringMatching(
+          /request timed out|no leader|context deadline exceeded/,
+        );
         expect(outcomes.get(row)).toEqual({ error, text: '' });
       },
     );
