@@ -1,50 +1,31 @@
 // Tests both stream codecs against traffic captured from etcd 3.4.23 (members m1 and m3 of three),
 // and against malformed input.
 import { deepStrictEqual } from 'node:assert';
-import { readFileSync } from 'node:fs';
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
-import { omitStackTraces } from '../../test/support/stack-traces.ts';
+import {
+  appendDecoder,
+  decoded,
+  fixture,
+  M1,
+  M3,
+  messageDecoder,
+} from '../../test/support/peer-frames.ts';
 import { limits } from '../base/limits.ts';
-import type { MemberId } from '../base/types.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
-import { DecodeError } from '../codec/wire.ts';
 import type { Entry, Message } from '../raft/messages.ts';
 import {
-  AppendDecoder,
   AppendEncoder,
-  type FrameDecoder,
   type FrameEncoder,
-  FrameError,
   FrameWriter,
   isLinkHeartbeat,
   MessageDecoder,
   MessageEncoder,
   messageBytesMax,
-  type OnFrame,
 } from './frames.ts';
-
-const M1 = 0x76289e71d0434b15n as MemberId;
-const M3 = 0x32bcf7f20105f8d3n as MemberId;
-
-function fixture(name: string): Buffer {
-  return readFileSync(new URL(`../../test/fixtures/peer/${name}.bin`, import.meta.url));
-}
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 const bytesOf = (text: string): Buffer => Buffer.from(text.replaceAll(/\s/g, ''), 'hex');
-
-/** Decodes `bytes` in chunks of `step` bytes, and returns all messages. */
-function decoded(
-  make: (onFrame: OnFrame) => FrameDecoder,
-  bytes: Buffer,
-  step = bytes.length,
-): (Message | null)[] {
-  const messages: (Message | null)[] = [];
-  const decoder = make((message) => messages.push(message));
-  for (let at = 0; at < bytes.length; at += step) decoder.push(bytes.subarray(at, at + step));
-  return messages;
-}
 
 function encoded(encoder: FrameEncoder, messages: readonly (Message | null)[]): Buffer {
   const frames = new FrameWriter(16);
@@ -64,10 +45,6 @@ function payload(chunk: Buffer): Buffer {
   expect(chunk.toString('latin1', start + length)).toBe('\r\n');
   return chunk.subarray(start, start + length);
 }
-
-const messageDecoder = (onFrame: OnFrame) => new MessageDecoder(onFrame);
-const appendDecoder = (from: MemberId, to: MemberId) => (onFrame: OnFrame) =>
-  new AppendDecoder({ from, to }, onFrame);
 
 /** etcd 3.4 puts an empty snapshot into every message, which later versions leave out. */
 const EMPTY_SNAPSHOT = bytesOf('4a0a 1208 0a02 2800 1000 1800');
@@ -303,50 +280,5 @@ describe('messageBytesMax', () => {
       entries,
     });
     expect(encodeMessage(message).length + 8).toBeLessThanOrEqual(messageBytesMax(message));
-  });
-});
-
-/** A seeded random generator, so that failures are reproducible. */
-function randomBytes(seed: number): (length: number) => Buffer {
-  let state = seed;
-  const next = (): number => {
-    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
-    return state >>> 16;
-  };
-  return (length) => Buffer.from(Array.from({ length }, () => next() & 0xff));
-}
-
-describe('with fuzzed input,', () => {
-  const streams: Readonly<Record<string, Buffer>> = {
-    message: fixture('stream-message-m1-to-m3').subarray(0, 600),
-    msgapp: fixture('stream-msgapp-m3-to-m1'),
-  };
-  const makers: Readonly<Record<string, (onFrame: OnFrame) => FrameDecoder>> = {
-    message: messageDecoder,
-    msgapp: appendDecoder(M3, M1),
-  };
-
-  it.each(['message', 'msgapp'])('a %s stream throws only decoding errors', (kind) => {
-    omitStackTraces();
-    const good = streams[kind] as Buffer;
-    const make = makers[kind] as (onFrame: OnFrame) => FrameDecoder;
-    for (let seed = 1; seed <= 3000; seed++) {
-      const random = randomBytes(seed);
-      const noise = random(1 + (random(1)[0] as number));
-      const damaged = Buffer.from(good);
-      const changes = 1 + ((random(1)[0] as number) & 3);
-      for (let i = 0; i < changes; i++) {
-        damaged[random(2).readUInt16BE(0) % good.length] = random(1)[0] as number;
-      }
-      const cut = damaged.subarray(0, random(2).readUInt16BE(0) % good.length);
-      for (const bytes of [noise, damaged, cut]) {
-        try {
-          decoded(make, bytes, 1 + (seed % 40));
-        } catch (error) {
-          if (error instanceof FrameError || error instanceof DecodeError) continue;
-          throw new Error(`seed ${seed}`, { cause: error });
-        }
-      }
-    }
   });
 });
