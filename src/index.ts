@@ -2,6 +2,7 @@
 
 export { EtcdError } from './base/errors.ts';
 export type { Fault } from './base/fault.ts';
+export { ValueError } from './base/value-error.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
 export { connect, type EtcdClient } from './client/client.ts';
 export type { Hold, HoldOptions } from './client/concurrency/hold.ts';
@@ -35,7 +36,6 @@ export type { WatchEvent } from './client/watch/events.ts';
 export type { Mirror, MirrorOptions } from './client/watch/mirror.ts';
 export type { Watcher, WatchOptions } from './client/watch/watch.ts';
 export type { WithDurations } from './config/duration-options.ts';
-export { ValueError } from './config/go-text.ts';
 export type {
   Call,
   CallControls,

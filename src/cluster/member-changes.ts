@@ -11,7 +11,7 @@
 import { type EtcdError, errors } from '../base/errors.ts';
 import type { Cancellable, Clock } from '../base/ports.ts';
 import { EMPTY_BYTES, hexId, type MemberId } from '../base/types.ts';
-import { ValueError } from '../config/go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 import { checkUrl } from '../config/url.ts';
 import { goJson } from '../go-forms/json-text.ts';
 import type { Log } from '../log/log.ts';

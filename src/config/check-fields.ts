@@ -1,6 +1,6 @@
 /** Run-time checks of option objects, so that a misspelt field is never silently ignored. */
 
-import { ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 import { shapeOf } from './options.ts';
 
 /** Maps each field to its type, to its allowed values, or to null if it is checked elsewhere. */

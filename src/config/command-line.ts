@@ -6,6 +6,7 @@
 
 import { programName } from '../base/program-name.ts';
 import { suggestFlag } from '../base/spelling.ts';
+import { ValueError } from '../base/value-error.ts';
 import {
   GIT_SHA,
   goArch,
@@ -29,7 +30,7 @@ import {
   type Settings,
   specOf,
 } from './flags.ts';
-import { goQuote, parseBool, ValueError } from './go-text.ts';
+import { goQuote, parseBool } from './go-text.ts';
 import { featureGateNames, featureGateSpecs } from './kinds.ts';
 import { clusterMistakes, ignoredVariableFiles, withVariablesHint } from './mistakes.ts';
 import { type LogNote, note, redactedArguments, redactedVariable } from './note.ts';

@@ -1,8 +1,8 @@
 /** Lets the server's duration options be given as text, such as '1h'. */
 
+import { ValueError } from '../base/value-error.ts';
 import { parseDuration } from '../go-forms/duration.ts';
 import { millisecondsOf } from './durations.ts';
-import { ValueError } from './go-text.ts';
 import { durations } from './options.ts';
 
 /**

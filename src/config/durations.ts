@@ -1,7 +1,7 @@
 /** Durations as the test kit and the simulator take them: text such as '30s', or milliseconds. */
 
+import { ValueError } from '../base/value-error.ts';
 import { parseDuration } from '../go-forms/duration.ts';
-import { ValueError } from './go-text.ts';
 
 /** Converts a duration to milliseconds. If it is invalid, the `ValueError` calls it `what`. */
 export function millisecondsOf(duration: string | number, what: string): number {

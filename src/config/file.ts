@@ -4,6 +4,7 @@
  * the same order.
  */
 
+import { ValueError } from '../base/value-error.ts';
 import {
   type Draft,
   type FlagName,
@@ -13,7 +14,7 @@ import {
   readYaml,
   specOf,
 } from './flags.ts';
-import { goQuote, ValueError } from './go-text.ts';
+import { goQuote } from './go-text.ts';
 import { type LogNote, note } from './note.ts';
 import { removedFlags, removedValueWarning } from './removed-flags.ts';
 import { errorAt, lineAt, MIB, readTextFile, type TextFile } from './text-file.ts';

@@ -3,11 +3,6 @@
  * them in `invalid value "x" for flag -name: …`, and scripts match on them.
  */
 
-/** An invalid option, argument or setting. */
-export class ValueError extends Error {
-  override readonly name = 'ValueError';
-}
-
 const escapes: ReadonlyMap<string, string> = new Map([
   ['\x07', '\\a'],
   ['\b', '\\b'],

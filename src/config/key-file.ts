@@ -6,7 +6,7 @@
 
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
-import { ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 import { scanJsonEntries } from './json-entries.ts';
 import { errorAt, lineAt, MIB, readTextFile, type STDIN, type TextFile } from './text-file.ts';
 import { parseYaml, YamlMapping, YamlNumber, type YamlValue } from './yaml.ts';

@@ -3,8 +3,9 @@
  * Go's error messages), read from YAML, and printed.
  */
 
+import { ValueError } from '../base/value-error.ts';
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
-import { goQuote, parseBool, parseInteger, saturate, ValueError } from './go-text.ts';
+import { goQuote, parseBool, parseInteger, saturate } from './go-text.ts';
 import { parseUrls } from './url.ts';
 import { YamlNumber } from './yaml.ts';
 

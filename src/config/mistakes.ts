@@ -1,7 +1,7 @@
 /** Names common mistakes in a member's settings. The warnings never change how a member starts. */
 
+import { ValueError } from '../base/value-error.ts';
 import type { Settings } from './flags.ts';
-import { ValueError } from './go-text.ts';
 import { type LogNote, note } from './note.ts';
 import { initialClusterUrls } from './start.ts';
 import { splitUrl } from './url.ts';

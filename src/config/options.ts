@@ -3,6 +3,7 @@
  * validated and normalized as on the command line. Advertised URLs default to the listen URLs.
  */
 
+import { ValueError } from '../base/value-error.ts';
 import {
   type Draft,
   defaultDraft,
@@ -11,7 +12,6 @@ import {
   settingName,
   specOf,
 } from './flags.ts';
-import { ValueError } from './go-text.ts';
 import { durationKind } from './kinds.ts';
 import type { LogNote } from './note.ts';
 import { urlList } from './start.ts';

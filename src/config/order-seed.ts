@@ -1,7 +1,7 @@
 /** The seed with which members that behave as etcd 3.7 vary the order of calls and events. */
 
 import type { Random } from '../base/ports.ts';
-import { ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 
 const VARIABLE = 'ETCD_NODE_ORDER_SEED';
 export const ORDER_SEED_MAX = 2 ** 32 - 1;

@@ -1,6 +1,6 @@
 /** Parses a port range for the test kit and its commands. */
 
-import { ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 
 export function parsePortRange(text: string): readonly [first: number, last: number] {
   const [first = 0, last = 0] = /^(\d+)-(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 import { parseRotation } from './validate.ts';
 
 it('the log rotation configuration uses defaults for missing fields', () => {

@@ -4,11 +4,12 @@
  */
 
 import { isIP } from 'node:net';
+import { ValueError } from '../base/value-error.ts';
 import { GIT_SHA, goArch, SERVER_VERSION } from '../base/version.ts';
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Settings } from './flags.ts';
-import { durationErrorText, goList, goQuote, parseInteger, ValueError } from './go-text.ts';
+import { durationErrorText, goList, goQuote, parseInteger } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
 import { redactedUser } from './note.ts';
 import { checkUrl, parseUrls, splitUrl } from './url.ts';

@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer';
 import { closeSync, fstatSync, openSync } from 'node:fs';
 import { readToEnd } from '../base/read-blocking.ts';
-import { ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 
 export const MIB = 1024 * 1024;
 export const STDIN = 0;

@@ -6,7 +6,8 @@
 
 import { isIP } from 'node:net';
 import { assert } from '../base/assert.ts';
-import { goQuote, ValueError } from './go-text.ts';
+import { ValueError } from '../base/value-error.ts';
+import { goQuote } from './go-text.ts';
 
 type UrlScheme = 'http' | 'https' | 'unix' | 'unixs';
 

@@ -3,11 +3,12 @@
  * directory, the network or certificates run later, at startup.
  */
 
+import { ValueError } from '../base/value-error.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import type { LogRotation } from '../log/rotation.ts';
 import { defaultDraft, extensionError, joinError, type Settings } from './flags.ts';
-import { goQuote, ValueError } from './go-text.ts';
+import { goQuote } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
 import { type LogNote, note } from './note.ts';
 import { bindError, hostError, splitUrl } from './url.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { TokenProvider } from '../auth/token-provider.ts';
 import { errors } from '../base/errors.ts';
-import { ValueError } from '../config/go-text.ts';
+import { ValueError } from '../base/value-error.ts';
 import { type LogFields, silentLog } from '../log/log.ts';
 import { seededRandom } from '../platform/random.ts';
 import { openTokenProvider } from './auth-token.ts';

@@ -6,10 +6,10 @@
 import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
+import { ValueError } from '../base/value-error.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
 import { PeerUrls } from '../cluster/first-start.ts';
 import type { Settings } from '../config/flags.ts';
-import { ValueError } from '../config/go-text.ts';
 import type { Log } from '../log/log.ts';
 import type { ReplicaPeers, ReplicaReads, ReplicaStatus } from '../replica/roles.ts';
 

@@ -1,9 +1,10 @@
 /** The `member` and `move-leader` commands. */
 
 import { hexId, type MemberId } from '../../base/types.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { replaceAtLeader } from '../../client/member-replace.ts';
 import type { Member, MemberListResponse, ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
-import { goQuote, ValueError } from '../../config/go-text.ts';
+import { goQuote } from '../../config/go-text.ts';
 import { checkUrl } from '../../config/url.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { isSet, text } from '../commands/flags.ts';

@@ -1,7 +1,7 @@
 /** The `export` and `import` commands. Leases, revisions and users are not transferred. */
 
+import { ValueError } from '../../base/value-error.ts';
 import { BulkPutError, putAll, putBatch } from '../../client/kv/bulk-put.ts';
-import { ValueError } from '../../config/go-text.ts';
 import {
   formatEntry,
   KEY_FILE_BYTES_MAX,

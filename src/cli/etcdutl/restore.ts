@@ -12,6 +12,7 @@ import { must } from '../../base/assert.ts';
 import { buckets, metaRows } from '../../base/buckets.ts';
 import type { Disk, Engine, StagedRows } from '../../base/ports.ts';
 import { EMPTY_BYTES, hexId } from '../../base/types.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { readInOrder } from '../../bbolt/in-order.ts';
 import type { BucketItems } from '../../bbolt/reader.ts';
 import {
@@ -20,7 +21,6 @@ import {
   initialClusterProblem,
   PeerUrls,
 } from '../../cluster/first-start.ts';
-import { ValueError } from '../../config/go-text.ts';
 import { initialClusterUrls } from '../../config/start.ts';
 import { parseUrls } from '../../config/url.ts';
 import type { Log } from '../../log/log.ts';

@@ -4,8 +4,8 @@
  */
 
 import type { Fault } from '../../base/fault.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { millisecondsOf } from '../../config/durations.ts';
-import { ValueError } from '../../config/go-text.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
 import type { EmbeddedEtcd } from '../embed/member.ts';
 import { SIZE } from '../embed/remote/schemas.ts';

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { AssertionError } from '../../base/assert.ts';
-import { ValueError } from '../../config/go-text.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { after, systemClock } from '../../platform/clock.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
 import { startEtcd } from '../embed/member.ts';

@@ -1,6 +1,6 @@
 /** Checks a JSON value against a schema, with errors that name the field. */
 
-import { ValueError } from '../../config/go-text.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { shownKey } from '../../config/key-file.ts';
 import { shapeOf } from '../../config/options.ts';
 import { type JsonType, orNull, type Schema } from '../embed/remote/schemas.ts';

@@ -2,6 +2,7 @@
 
 import { parseArgs } from 'node:util';
 import { suggestFlag } from '../../base/spelling.ts';
+import { ValueError } from '../../base/value-error.ts';
 import {
   defaultDraft,
   type FlagName,
@@ -10,7 +11,6 @@ import {
   settingName,
   specOf,
 } from '../../config/flags.ts';
-import { ValueError } from '../../config/go-text.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { warnOfIgnoredFlags } from '../embed/ignored-options.ts';
 import type { EtcdOptions } from '../embed/options.ts';

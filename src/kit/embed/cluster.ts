@@ -3,6 +3,7 @@
 import { join } from 'node:path';
 import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
+import { ValueError } from '../../base/value-error.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { Text } from '../../client/kv/pairs.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
@@ -11,7 +12,6 @@ import { MemberChanges } from '../../cluster/member-changes.ts';
 import { checkFields } from '../../config/check-fields.ts';
 import type { WithDurations } from '../../config/duration-options.ts';
 import { delayOf } from '../../config/durations.ts';
-import { ValueError } from '../../config/go-text.ts';
 import { silentLog } from '../../log/log.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls } from './calls/types.ts';

@@ -2,9 +2,9 @@
 
 import { assert } from '../../base/assert.ts';
 import { type Fault, InjectedFault } from '../../base/fault.ts';
+import { ValueError } from '../../base/value-error.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
-import { ValueError } from '../../config/go-text.ts';
 import type { FaultProxy } from '../../platform/fault-proxy.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { Interceptor } from './calls/interceptor.ts';

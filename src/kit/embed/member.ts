@@ -3,13 +3,13 @@
 import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
 import { hexId, type MemberId } from '../../base/types.ts';
+import { ValueError } from '../../base/value-error.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { Text } from '../../client/kv/pairs.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
 import type { WatchEvent } from '../../client/watch/watch.ts';
 import type { MemberStep } from '../../cluster/member-changes.ts';
 import type { WithDurations } from '../../config/duration-options.ts';
-import { ValueError } from '../../config/go-text.ts';
 import type { Member } from '../../member/member.ts';
 import type { Registry } from '../../metrics/prom-registry.ts';
 import { ScopedCalls } from './calls/controls.ts';

@@ -6,11 +6,11 @@
 import { existsSync } from 'node:fs';
 import { isIPv4 } from 'node:net';
 import { resolve } from 'node:path';
+import { ValueError } from '../../base/value-error.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
 import { BEHAVIORS } from '../../config/behavior.ts';
 import { checkFields, type Fields } from '../../config/check-fields.ts';
 import { readDurationOption, type WithDurations } from '../../config/duration-options.ts';
-import { ValueError } from '../../config/go-text.ts';
 import { type Options, shapeOf } from '../../config/options.ts';
 import { chooseOrderSeed } from '../../config/order-seed.ts';
 import { parsePortRange } from '../../config/port-range.ts';

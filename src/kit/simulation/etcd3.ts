@@ -5,7 +5,7 @@
 
 import { must } from '../../base/assert.ts';
 import type { Stop } from '../../base/ports.ts';
-import { ValueError } from '../../config/go-text.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { refuseIfSimulated } from './confinement.ts';
 import { intercept, sharedPatches } from './escapes.ts';
 import { currentGlobals, type Globals } from './globals.ts';

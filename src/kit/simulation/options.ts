@@ -1,11 +1,11 @@
 /** The options of `simulate`, and their validation. */
 
 import { inspect, types } from 'node:util';
+import { ValueError } from '../../base/value-error.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
 import { BEHAVIORS } from '../../config/behavior.ts';
 import { millisecondsOf } from '../../config/durations.ts';
-import { ValueError } from '../../config/go-text.ts';
 import { ALL_FAULTS, DEFAULT_FAULTS, FAULT_KINDS, type SimulationFault } from './fault-kinds.ts';
 import { checkedFault, type Fault, type ScheduledFault } from './schedule.ts';
 

@@ -1,9 +1,9 @@
 /** Fault schedules, which a user can write and which a run records for replay and shrinking. */
 
 import { inspect } from 'node:util';
+import { ValueError } from '../../base/value-error.ts';
 import { streamMethods, unaryMethods } from '../../client/rpc.ts';
 import { millisecondsOf } from '../../config/durations.ts';
-import { ValueError } from '../../config/go-text.ts';
 import { FAULT_KINDS, type SimulationFault } from './fault-kinds.ts';
 import { MemberFaults } from './member-faults.ts';
 

@@ -2,7 +2,7 @@
 
 import { createHash } from 'node:crypto';
 import { inspect, types } from 'node:util';
-import { ValueError } from '../../config/go-text.ts';
+import { ValueError } from '../../base/value-error.ts';
 import { warn, warnOfDeviation } from '../embed/warnings.ts';
 import { keepConfined, trapNetwork } from './confinement.ts';
 import { Escape } from './escapes.ts';

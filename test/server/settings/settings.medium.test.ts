@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { mustPost } from '../../support/post.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer } from '../../support/test-server.ts';
 import { checkEffect } from './entry.ts';
 import { newDirectory } from './members.ts';
 import { entriesOf } from './table.ts';

@@ -3,9 +3,9 @@
 import { must } from '../../../base/assert.ts';
 import { codeOf, EtcdError } from '../../../base/errors.ts';
 import type { Clock } from '../../../base/ports.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { codeName } from '../../../client/errors.ts';
 import { millisecondsOf } from '../../../config/durations.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import type { LeaseView } from '../../../lease/lessor.ts';
 import { after, systemClock } from '../../../platform/clock.ts';
 import { expiryText, lineOf } from './format.ts';

@@ -2,10 +2,10 @@
 
 import { Code } from '../../../base/errors.ts';
 import type { Key } from '../../../base/types.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { keyOf, keyTextOf, NO_END, type Text } from '../../../client/kv/pairs.ts';
 import { methodSchemas } from '../../../codec/gen/methods.ts';
 import { checkFields } from '../../../config/check-fields.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 import { type CallRecord, type Origin, type Span, WRITE_METHODS } from './record.ts';
 import type { CallFilter, KeyFilter } from './types.ts';

@@ -2,8 +2,8 @@
 
 import { Code, EtcdError, errors } from '../../../base/errors.ts';
 import { InjectedFault } from '../../../base/fault.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { checkFields } from '../../../config/check-fields.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { type Journal, WAIT_FIELDS } from './journal.ts';
 import {
   checkCount,

@@ -6,7 +6,7 @@
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { programName } from '../../../base/program-name.ts';
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { systemDisk } from '../../../platform/disk.ts';
 
 export type StoredMembers = readonly {

@@ -1,8 +1,8 @@
 /** Sends the members' logs to a logger, log outputs or memory, or discards them. */
 
+import { ValueError } from '../../../base/value-error.ts';
 import { logSettings } from '../../../config/command-line.ts';
 import type { Settings } from '../../../config/flags.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { type Log, type Logger, logOn, silentLog } from '../../../log/log.ts';
 import { LogOutputError, openOutputs } from '../../../log/outputs.ts';
 import { LOG_SETTINGS, type Plan } from '../options.ts';

@@ -2,9 +2,9 @@
 
 import { errors } from '../../../base/errors.ts';
 import { EMPTY_KEY } from '../../../base/types.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { keyTextOf, type Text } from '../../../client/kv/pairs.ts';
 import { checkFields } from '../../../config/check-fields.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import type { LeaseView } from '../../../lease/lessor.ts';
 import { inTurns } from '../../../platform/clock.ts';
 import type { ReplicaStatus, ReplicaWrites } from '../../../replica/roles.ts';

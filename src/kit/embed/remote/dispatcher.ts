@@ -1,6 +1,6 @@
 /** Runs operations on the kit's objects in a worker thread. Callers name the objects by number. */
 
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { startCluster } from '../cluster.ts';
 import { startEtcd } from '../member.ts';
 import { execute, KIT, type Kind, operationOf, PROPERTIES } from './operations.ts';

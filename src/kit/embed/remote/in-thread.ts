@@ -1,9 +1,9 @@
 /** `startEtcdInThread`: a member that keeps responding while the test's own thread is blocked. */
 
+import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import type { ConnectOptions } from '../../../client/transport/connection.ts';
 import type { WithDurations } from '../../../config/duration-options.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import type {
   Call,
   CallControls,

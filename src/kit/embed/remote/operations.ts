@@ -4,7 +4,7 @@
  */
 
 import type { Fault } from '../../../base/fault.ts';
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import type { CallHold } from '../calls/types.ts';
 import type { EmbeddedCluster, startCluster } from '../cluster.ts';
 import type { ClientLink } from '../link.ts';

@@ -1,7 +1,7 @@
 /** Calls the methods of objects that live in a worker thread, by messages. */
 
 import { Worker } from 'node:worker_threads';
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { keepingAlive } from '../../../platform/clock.ts';
 import { errorFrom, type SentError } from './thread-errors.ts';
 

@@ -1,8 +1,8 @@
 /** Carries an error between threads with its class and fields, which `postMessage` would lose. */
 
 import { EtcdError } from '../../../base/errors.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { ClientError, CompactedError } from '../../../client/errors.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { BootstrapError } from '../../../replica/bootstrap/bootstrap.ts';
 import { ListenError } from '../../../server/front/listener.ts';
 import { EngineError } from '../../../storage/errors.ts';

@@ -1,6 +1,6 @@
 /** Reads the arguments with which a test or a hook is declared. */
 
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import type { RunnerOptions } from './types.ts';
 
 export type Callback = (...args: unknown[]) => unknown;

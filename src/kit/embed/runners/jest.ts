@@ -3,7 +3,7 @@
  * hooks, so a test's etcd is closed before the next test, or at the end of its suite.
  */
 
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
 import type { Suite } from './suite.ts';
 import { keepOpen, type Start, TestRun } from './test-run.ts';

@@ -3,8 +3,8 @@
  * `Suite`, which holds the etcd of the one test that is running.
  */
 
+import { ValueError } from '../../../base/value-error.ts';
 import type { WithDurations } from '../../../config/duration-options.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import type { EtcdCluster } from '../cluster.ts';
 import {
   type ClusterFixture,

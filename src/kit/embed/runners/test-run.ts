@@ -1,6 +1,6 @@
 /** Runs one attempt of a test with its etcd under Jest or `node:test`, which lack fixtures. */
 
-import { ValueError } from '../../../config/go-text.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdCluster } from '../cluster.ts';
 import {
   type ClusterFixture,

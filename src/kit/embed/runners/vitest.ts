@@ -4,8 +4,8 @@
  */
 
 import type { beforeEach, TestAPI, TestContext, TestFunction, TestOptions } from 'vitest';
+import { ValueError } from '../../../base/value-error.ts';
 import type { WithDurations } from '../../../config/duration-options.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import type { EtcdCluster } from '../cluster.ts';
 import { printFailure, type Started } from '../fixture.ts';
 import type { Etcd } from '../member.ts';

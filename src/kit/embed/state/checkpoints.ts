@@ -1,11 +1,11 @@
 /** Implements `checkpoint`, which saves the keys, and `rewind`, which restores them. */
 
 import { errors } from '../../../base/errors.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { keyTextOf } from '../../../client/kv/pairs.ts';
 import { encodeInternalRaftRequest, type RequestOp } from '../../../codec/gen/etcdserverpb.ts';
 import { encode } from '../../../codec/wire.ts';
 import { checkFields } from '../../../config/check-fields.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 import type { Member } from '../../../member/member.ts';
 import { keepingAlive } from '../../../platform/clock.ts';

@@ -2,9 +2,9 @@
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import { checkFields } from '../../../config/check-fields.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { systemClock } from '../../../platform/clock.ts';
 import { makeAuthority, type PemPair } from '../../../tls/x509.ts';
 

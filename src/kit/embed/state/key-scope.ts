@@ -2,8 +2,8 @@
 
 import { types } from 'node:util';
 import type { Key } from '../../../base/types.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { keyOf, type Text } from '../../../client/kv/pairs.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { shapeOf } from '../../../config/options.ts';
 
 /** Selects the keys that `checkpoint` saves or `rewind` restores. */

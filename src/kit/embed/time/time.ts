@@ -2,8 +2,8 @@
 
 import { Exclusive } from '../../../base/exclusive.ts';
 import type { Clock, Stop } from '../../../base/ports.ts';
+import { ValueError } from '../../../base/value-error.ts';
 import { millisecondsOf } from '../../../config/durations.ts';
-import { ValueError } from '../../../config/go-text.ts';
 import { after, keepingAlive, memberClock, systemClock } from '../../../platform/clock.ts';
 import { Timeline } from '../../../platform/timeline.ts';
 import { Activity } from './activity.ts';

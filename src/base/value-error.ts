@@ -1,0 +1,4 @@
+/** An invalid option, argument or setting. */
+export class ValueError extends Error {
+  override readonly name = 'ValueError';
+}
