@@ -40,14 +40,15 @@ const SUITES: Readonly<Record<string, Options>> = {
   // CI runs other suites at the same time.
   slow: { ...SHARED_WORKERS, testTimeout: 300_000, hookTimeout: 180_000 },
   long: { ...SHARED_WORKERS, ...SERIAL, isolate: true },
-  bench: SERIAL,
   cluster: SERIAL,
-  compat: SERIAL,
-  // Their setup builds and compresses up to four packages of an executable of 170 MB.
-  package: { ...SERIAL, hookTimeout: 600_000 },
-  scale: SERIAL,
-  ui: SERIAL,
 };
+
+/** The npm scripts of these names run one directory of a suite, and still accept a filter. */
+const SHORTCUTS = [
+  { name: 'compat', directory: 'test/compat', of: 'slow' },
+  { name: 'ui', directory: 'test/ui', of: 'slow' },
+  { name: 'scale', directory: 'test/server/scale', of: 'long' },
+];
 
 const filesOf = (name: string): string => `{src,test,bench}/**/*.${name}.test.ts`;
 
@@ -61,6 +62,7 @@ function suite(name: string, include: string, exclude: string[], options: Option
 // Some suites need root and hours, so they run only if the command names a project or files.
 const cli = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true });
 const isBare = cli.filter.length === 0 && cli.options.project === undefined;
+const shortcuts = SHORTCUTS.filter(({ name }) => [cli.options.project].flat().includes(name));
 
 export default defineConfig({
   test: {
@@ -78,6 +80,9 @@ export default defineConfig({
     projects: [
       suite('unit', '{src,test,bench}/**/*.test.ts', Object.keys(SUITES).map(filesOf), UNIT),
       ...Object.entries(SUITES).map(([name, options]) => suite(name, filesOf(name), [], options)),
+      ...shortcuts.map(({ name, directory, of }) =>
+        suite(name, `${directory}/**/*.${of}.test.ts`, [], { ...SUITES[of], ...SERIAL }),
+      ),
     ].filter(({ test }) => !isBare || test.name === 'unit'),
   },
 });

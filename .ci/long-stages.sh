@@ -110,10 +110,7 @@ fuzz() {
 
 stage_leaks() { offline own_tests long; }
 
-stage_scale() {
-  step suite scale
-  step own_tests long
-}
+stage_scale() { own_tests long; }
 
 stage_speed() {
   step node bench/main.mjs --guard
@@ -124,7 +121,7 @@ stage_speed() {
 }
 
 stage_beside-etcd() {
-  step own_tests compat
+  step own_tests slow
   step own_tests long
 }
 
@@ -180,18 +177,17 @@ stage_package() {
   export TEST_PACKAGES=$PWD/node_modules/.cache/packages
   step rm -rf "$TEST_PACKAGES"
   step node scripts/package.mjs --out "$TEST_PACKAGES"
-  PATRONI=$CURRENT_PATRONI/patroni step suite package
-  step own_tests long
+  PATRONI=$CURRENT_PATRONI/patroni step own_tests long
 }
 
 stage_project() {
   step actionlint .github/workflows/*.yml
-  step own_tests long
+  step own_tests long --exclude 'bench/**'
   # .ci/run runs the unit suite only on the oldest Node.
   step suite unit
   step newest_node
   use_shipped_settings
-  step suite bench
+  step suite long bench/
   use_archive
   step own_tests slow
 }

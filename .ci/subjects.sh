@@ -4,7 +4,7 @@
 # subject_of FILE: sets SUBJECT to the stage that runs the long tests of that file.
 subject_of() {
   case $1 in
-    *.scale.test.ts | test/server/logins.* | test/ui/*) SUBJECT=scale ;;
+    test/server/scale/* | test/server/logins.* | test/ui/*) SUBJECT=scale ;;
     test/cluster/outage.*) SUBJECT=speed ;;
     test/cluster/sim/* | test/cluster/raft/* | src/client/*) SUBJECT=simulation ;;
     *.cluster.test.ts | test/cluster/*) SUBJECT=cluster ;;
@@ -18,9 +18,10 @@ subject_of() {
     test/patroni/check* | test/patroni/matrix* | test/patroni/settings.*) SUBJECT=lab-check ;;
     test/patroni/*) SUBJECT=lab ;;
     test/package/released/*) SUBJECT=releases ;;
-    *.package.test.ts | test/package/image.* | test/package/upgrade.*) SUBJECT=package ;;
     test/package/node-only.*) SUBJECT=project ;;
-    test/package/*) SUBJECT=install ;;
+    test/package/*.slow.* | test/package/examples.* | test/package/new-projects.*) SUBJECT=install ;;
+    test/package/matrix.* | test/package/platforms.* | test/package/reproducible.*) SUBJECT=install ;;
+    test/package/*) SUBJECT=package ;;
     *) SUBJECT=project ;;
   esac
 }
@@ -32,6 +33,7 @@ affects() {
   case $2 in
     # Only the tests of .ci/run judge these.
     README.md | CHANGELOG.md | CONTRIBUTING.md | ARCHITECTURE.md | *.medium.test.ts) false ;;
+    docs/internals/ci.md | docs/internals/changes.md) false ;;
     # This only orders the stages.
     .ci/long) false ;;
     .github/* | docs/decisions/* | bench/README.md | bench/results/*) [ "$1" = project ] ;;

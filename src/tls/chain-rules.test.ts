@@ -1,5 +1,5 @@
 // Each rule of Go's verifier, with a chain that just meets it and one that just breaks it.
-// test/compat/chains.compat.test.ts compares the rules with etcd itself.
+// test/compat/chains.slow.test.ts compares the rules with etcd itself.
 import { X509Certificate } from 'node:crypto';
 import { expect, it } from 'vitest';
 import {

@@ -1,5 +1,5 @@
 // Chains on which OpenSSL and Go disagree, through a real handshake in each direction.
-// test/compat/chains.compat.test.ts compares many more with etcd.
+// test/compat/chains.slow.test.ts compares many more with etcd.
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { type ConnectionOptions, createSecureContext } from 'node:tls';

@@ -2,7 +2,7 @@
  * Verifies that the certificates presented by a peer form a chain to a trusted CA.
  *
  * Safety: this is the only verifier. It uses OpenSSL to check signatures, but not to validate the
- * chain. test/compat/chains.compat.test.ts compares its rules with Go's.
+ * chain. test/compat/chains.slow.test.ts compares its rules with Go's.
  */
 
 import type { X509Certificate } from 'node:crypto';

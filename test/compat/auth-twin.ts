@@ -307,7 +307,7 @@ export class AuthTwin {
     });
     lines.push(
       `to reproduce: SEED=${seed} OPS=${this.#count} npx vitest run --project compat ` +
-        `test/compat/auth-twin.compat.test.ts -t ${signed ? 'signed' : 'simple'}`,
+        `test/compat/auth-twin.slow.test.ts -t ${signed ? 'signed' : 'simple'}`,
     );
     throw new Error(lines.join('\n'));
   }

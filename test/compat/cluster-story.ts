@@ -1,4 +1,4 @@
-// The three-member scenario of cluster-rpcs.compat.test.ts. Each chapter starts from the state that the
+// The three-member scenario of cluster-rpcs.slow.test.ts. Each chapter starts from the state that the
 // previous one left. Member m1 is the leader wherever that matters.
 import { initialClusterOf } from '../support/member-flags.ts';
 import type { Server } from '../support/server.ts';

@@ -1,4 +1,4 @@
-// The command lines that etcdctl.compat.test.ts runs against both servers, in order. A line changes both
+// The command lines that etcdctl.slow.test.ts runs against both servers, in order. A line changes both
 // stores alike, so later lines may build on earlier ones. Lines marked with formats run once in
 // each output format; the others only in the simple one.
 export interface CtlLine {

@@ -1,5 +1,5 @@
 // HTTP requests for the client port, sent to both servers in this order. The expected responses are
-// etcd's, plus what gateway.compat.test.ts asserts explicitly.
+// etcd's, plus what gateway.slow.test.ts asserts explicitly.
 export interface Probe {
   readonly name: string;
   readonly method: string;

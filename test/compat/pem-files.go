@@ -1,4 +1,4 @@
-// Reports what etcd's own TLS code makes of PEM files, for pem-files.compat.test.ts. The argument is a
+// Reports what etcd's own TLS code makes of PEM files, for pem-files.slow.test.ts. The argument is a
 // JSON file that lists the cases. The results go to standard output, in the same order.
 package main
 

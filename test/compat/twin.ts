@@ -228,7 +228,7 @@ export class Twin {
     });
     lines.push(
       `to reproduce: SEED=${this.#seed} OPS=${this.#count} npx vitest run ` +
-        '--project compat test/compat/twin.compat.test.ts',
+        '--project compat test/compat/twin.slow.test.ts',
     );
     throw new Error(lines.join('\n'));
   }

@@ -1,6 +1,6 @@
 /**
  * The orders that `behaveAs: '3.7'` varies, and those that it must keep. Programs with other clients
- * are compared with Go's etcd in `test/compat/programs.compat.test.ts`.
+ * are compared with Go's etcd in `test/compat/programs.slow.test.ts`.
  */
 
 import { once } from 'node:events';

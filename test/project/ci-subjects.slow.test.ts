@@ -15,7 +15,7 @@ const STAGES = bash('compgen -A function stage_').map((name) => name.replace('st
 const FILES = bash('git ls-files -co --exclude-standard');
 const TESTS = FILES.filter(
   (path) =>
-    /\.(long|cluster|scale|package|bench)\.test\.ts$/.test(path) ||
+    /\.(long|cluster)\.test\.ts$/.test(path) ||
     (path.endsWith('.test.ts') && /['" ]ci-(long)\b/.test(read(path))),
 );
 
@@ -58,10 +58,10 @@ function ignoredBy(stage: string, files: readonly string[]): string[] {
 
 const SUBJECTS = STAGES.filter((stage) => stage !== 'tools' && stage !== 'build');
 
-it('the long CI run has at most 20 stages, each named in .ci/long, the workflow and CONTRIBUTING.md', () => {
+it('the long CI run has at most 20 stages, each named in .ci/long, the workflow and the page on CI', () => {
   expect(STAGES.length).toBeLessThanOrEqual(20);
   const phases = read('.ci/long').replace(/^#.*/gm, '');
-  for (const text of [phases, read('.github/workflows/long.yml'), read('CONTRIBUTING.md')]) {
+  for (const text of [phases, read('.github/workflows/long.yml'), read('docs/internals/ci.md')]) {
     expect(text.match(/[\w-]+/g)).toEqual(expect.arrayContaining(STAGES));
   }
 });

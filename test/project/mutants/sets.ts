@@ -50,7 +50,7 @@ const ACCESS_JUDGES = [
   /^test\/storage\/(exchange|syncs\/losses)/,
 ];
 
-const UNIT = /(?<!\.(medium|slow|long|bench|cluster|compat|package|scale|ui))\.test\.ts$/;
+const UNIT = /(?<!\.(medium|slow|long|cluster))\.test\.ts$/;
 const UNIT_OR_MEDIUM = /(?<!\.slow|\.long)\.test\.ts$/;
 
 function matching(tests: readonly string[], suites: RegExp, paths: readonly RegExp[]): string[] {

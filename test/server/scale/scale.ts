@@ -15,7 +15,7 @@
 //
 //   npm run scale                                   this build only, in a few minutes
 //   SCALE=full npm run scale                        longer, and the same on etcd, for the table
-//   npx vitest run --project scale test/server/scale/keys.scale.test.ts      after a build
+//   npx vitest run --project scale test/server/scale/keys.long.test.ts      after a build
 //
 // RESULTS names a file for the table.
 

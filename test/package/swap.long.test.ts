@@ -2,7 +2,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { Program } from '../support/program.ts';
 import { until } from '../support/until.ts';
 import { goBackBySnapshot, LOGIN, manual, PREPARE_FOR_MANUAL } from './debian-procedures.ts';
@@ -17,6 +17,9 @@ import {
 } from './package-files.ts';
 import { buildPackages } from './staged.ts';
 import { DEBIAN_ETCD, type Host, Network, provideNode } from './systemd-hosts.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const OWN_VERSION = /"etcdserver":"3\.7\.5"/;
 const PURGE = `${APT} purge '~c'`;

@@ -4,7 +4,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { must } from '../../src/base/assert.ts';
 import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
@@ -22,6 +22,9 @@ import { APT, buildDebVariant, NEXT_VERSION } from './package-files.ts';
 import { PatroniPrimary } from './patroni-primary.ts';
 import { buildPackages } from './staged.ts';
 import { DEBIAN_ETCD, type Host, Network } from './systemd-hosts.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const DEBIAN_PATRONI = '/usr/bin/patroni';
 const { PATRONI = DEBIAN_PATRONI } = process.env;

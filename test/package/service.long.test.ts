@@ -2,7 +2,7 @@
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { commandsOf } from '../support/markdown.ts';
 import { run } from './installation.ts';
 import {
@@ -15,6 +15,9 @@ import {
 } from './package-files.ts';
 import { buildPackages } from './staged.ts';
 import { DEBIAN_ETCD, type Host, Network, provideNode } from './systemd-hosts.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const CONFIG = '/etc/etcd/etcd.conf.yml';
 const INSTALL = { deb: `${APT} install /srv/etcd.deb`, rpm: `${RPM} --install /srv/etcd.rpm` };

@@ -22,7 +22,7 @@ import {
 } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import pinned from '../../packaging/node.json' with { type: 'json' };
 import { goArch } from '../../src/base/version.ts';
 import { Authority } from '../support/certificates.ts';
@@ -32,6 +32,9 @@ import { filesWith } from '../support/patroni-rules.ts';
 import { Program } from '../support/program.ts';
 import { run } from './installation.ts';
 import { buildPackages, NOBODY, NotifyReceiver } from './staged.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const NAME = `etcd-v3.7.5-linux-${goArch(process.arch)}`;
 const READY = 'successfully notified init daemon';

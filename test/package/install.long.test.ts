@@ -1,13 +1,16 @@
 // The packages: what they put where, and that neither installing nor removing touches what belongs
-// to the operator. On a machine of their own, as root. service.package.test.ts runs their unit.
+// to the operator. On a machine of their own, as root. service.long.test.ts runs their unit.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
 import { buildStandInRpm, VERSION } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const UNIT = '/usr/lib/systemd/system/etcd.service';
 const READY = 'successfully notified init daemon';

@@ -3,7 +3,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { referenceProgram } from '../support/go-programs.mjs';
 import { until } from '../support/until.ts';
 import {
@@ -15,6 +15,9 @@ import {
 } from './pigsty-hosts.ts';
 import { buildPackages } from './staged.ts';
 import { type Host, Network } from './systemd-hosts.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const PREPARE_MS_MAX = 600_000;
 

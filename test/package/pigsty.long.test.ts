@@ -16,7 +16,7 @@ import { createHash } from 'node:crypto';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { findBinaries } from '../compat/binaries.ts';
 import type { Program } from '../support/program.ts';
 import { until } from '../support/until.ts';
@@ -29,6 +29,9 @@ import {
 } from './pigsty-hosts.ts';
 import { buildPackages } from './staged.ts';
 import { type Host, Network } from './systemd-hosts.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const PREPARE_MS_MAX = 600_000;
 const COUNTED = 8;

@@ -6,11 +6,14 @@ import { chown, mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest';
 import { memberFlags } from '../support/member-flags.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { NOBODY, NotifyReceiver, stage } from './staged.ts';
+
+// The setup may have to build and compress the packages.
+vi.setConfig({ hookTimeout: 600_000 });
 
 const READY = 'successfully notified init daemon';
 const run = promisify(execFile);
