@@ -159,16 +159,20 @@ async function watchers({
  * Puts a new key every 5 ms, however slowly the member responds, until stdin closes. Returns each
  * put's timing, and the number of acknowledged puts that are not stored at their revision.
  */
-async function bystander(_: object) {
+async function bystander({ mayTimeOut = false }) {
   const connection = await Connection.open(url);
   const samples: { sentAt: number; ms: number }[] = [];
   const acknowledged = new Map<Key, number | undefined>();
   let sent = 0;
+  const onError = (error: Error): null => {
+    if (mayTimeOut && error.message.includes('request timed out')) return null;
+    throw error;
+  };
   const send = async (key: Key): Promise<void> => {
     const sentAt = monotonicMs();
-    const response = await connection.call(put, putRequest(key, 'p'.repeat(64)));
+    const response = await connection.call(put, putRequest(key, 'p'.repeat(64))).catch(onError);
     samples.push({ sentAt, ms: monotonicMs() - sentAt });
-    acknowledged.set(key, put.decode(response).header?.revision);
+    if (response !== null) acknowledged.set(key, put.decode(response).header?.revision);
   };
   process.stdin.resume();
   for (let dueAt = monotonicMs(); !process.stdin.closed; await sleep(5)) {

@@ -73,9 +73,11 @@ async function removeWatched(site: Site, what: string, remove: () => Promise<unk
     Promise.all(site.cluster.members.map((one) => mustPost(one, 'maintenance/status')));
   const before = await statuses();
   const startRevision = 1 + Math.max(...before.map(({ header }) => Number(header.revision)));
-  await measure(site, what, async () => {
+  const work = async (): Promise<void> => {
     await Promise.all([runLoad(site, 'deletions', { ...WATCHED, startRevision }), remove()]);
-  });
+  };
+  // Puts wait behind the entry, and three members share the cores on which they apply it.
+  await measure(site, what, work, { mayTimeOut: isFull });
   expect(await statuses()).toMatchObject(before.map(({ raftTerm }) => ({ raftTerm })));
 }
 

@@ -191,14 +191,17 @@ export function fill(site: Site, options: Parameters<Loads['fill']>[0]): Promise
   return runLoad(site, 'fill', options);
 }
 
+type BystanderOptions = Parameters<Loads['bystander']>[0];
+
 /** Runs `work` while the bystander puts, then records and checks the figures. */
 export async function measure(
   site: Site,
   what: string,
   work: () => Promise<void>,
+  puts: BystanderOptions = {},
 ): Promise<Figures> {
   const { members } = site.cluster;
-  const bystander = await startBystander(site);
+  const bystander = await startBystander(site, puts);
   for (const { pid } of members) writeFileSync(`/proc/${pid}/clear_refs`, '5');
   const from = monotonicMs();
   let isDone = true;
@@ -239,7 +242,7 @@ async function isDoneWithin(ms: number, work: Promise<void>): Promise<boolean> {
 }
 
 /** Resolves once the bystander's first put is stored. */
-async function startBystander(site: Site) {
+async function startBystander(site: Site, options: BystanderOptions) {
   const first = { key: Buffer.from('paced/000000000') };
   const modRevision = async (): Promise<number> => {
     const { kvs = [] } = await site.api.must('KV/Range', first);
@@ -247,7 +250,7 @@ async function startBystander(site: Site) {
   };
   const before = await modRevision();
   const stop = new AbortController();
-  const ended = runLoad(site, 'bystander', {}, stop.signal);
+  const ended = runLoad(site, 'bystander', options, stop.signal);
   // `measure` awaits it later, unless the test has failed by then.
   ended.catch(() => undefined);
   await until('the bystander puts', async () => (await modRevision()) > before);
