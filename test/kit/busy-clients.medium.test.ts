@@ -100,7 +100,9 @@ const SHARED = {
   ...callControls(({ server }) => server),
   async advance({ server, isManual }: Scene) {
     if (!isManual) return expect(server.advance('12s')).rejects.toThrow('requires manual time');
-    await server.client.put('unrenewed', '', { lease: await server.client.lease(10) });
+    // `client.lease` would renew it in real time, if the advance takes seconds.
+    const { id } = await server.client.rpc.leaseGrant({ ttl: 10 });
+    await server.client.put('unrenewed', '', { lease: id });
     await server.advance('12s');
     expect(await server.dump()).not.toHaveProperty('unrenewed');
   },
