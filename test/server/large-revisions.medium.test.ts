@@ -157,18 +157,24 @@ it.each(['', 'k/'])(
   },
 );
 
+/** Attaches `keys` to a lease, in transactions of 100 puts. */
+async function attach({ client }: Etcd, lease: bigint, keys: readonly string[]): Promise<void> {
+  for (let first = 0; first < keys.length; first += 100)
+    await client.rpc.txn(putsOf(keys.slice(first, first + 100), lease));
+}
+
+function putsOf(keys: readonly string[], lease: bigint) {
+  return { success: keys.map((key) => op.put(key, '', { lease }).request) };
+}
+
 it("a user's permission on a lease's keys is checked once for a request, over many turns", async () => {
   const count = 5000;
   await using etcd = await startEtcd({ bcryptCost: 4, callLogSize: 0 });
   const { rpc } = etcd.client;
   const { id } = await rpc.leaseGrant({ ttl: 1000 });
-  const puts = (first: number) => ({
-    success: Array.from(
-      { length: 100 },
-      (_, i) => op.put(`k/${first + i}`, '', { lease: id }).request,
-    ),
-  });
-  for (let first = 0; first < count; first += 100) await rpc.txn(puts(first));
+  const keys = Array.from({ length: count }, (_, i) => `k/${i}`);
+  await attach(etcd, id, keys);
+  const puts = putsOf(keys.slice(0, 100), id);
   for (const name of ['root', 'app']) {
     await rpc.roleAdd({ name });
     await rpc.userAdd({ name, password: 'secret' });
@@ -182,11 +188,11 @@ it("a user's permission on a lease's keys is checked once for a request, over ma
   const checks = vi.spyOn(AuthStore.prototype, 'check').mock;
   const most = perTurn(checks);
 
-  await app.rpc.txn(puts(0));
+  await app.rpc.txn(puts);
   expect(checks.calls.length).toBe(count + 100);
   expect((await app.rpc.leaseTimeToLive({ id, keys: true })).keys).toHaveLength(count);
   await root.put('private', '', { lease: id });
-  await expect(app.rpc.txn(puts(0))).rejects.toThrow('permission denied');
+  await expect(app.rpc.txn(puts)).rejects.toThrow('permission denied');
   await expect(app.rpc.leaseTimeToLive({ id, keys: true })).rejects.toThrow('permission denied');
   await expect(app.rpc.leaseRevoke({ id })).rejects.toThrow('permission denied');
   expect(most()).toBeLessThan(count / 2);
@@ -196,7 +202,7 @@ it("a lease's keys are encoded over many turns, for gRPC and the gateway", async
   await using etcd = await startEtcd({ callLogSize: 0 });
   const { id } = await etcd.client.rpc.leaseGrant({ ttl: 1000 });
   const keys = Array.from({ length: 4000 }, (_, i) => `${i}`.padEnd(i % 100 ? 500 : 5000, '.'));
-  await Promise.all(keys.map((key) => etcd.client.put(key, '', { lease: id })));
+  await attach(etcd, id, keys);
   await using client = connect(etcd.clientUrls);
   onTestFinished(() => void vi.restoreAllMocks());
   const most = perTurn(vi.spyOn(Writer.prototype, 'uint32').mock);
