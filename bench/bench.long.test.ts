@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
@@ -14,8 +14,9 @@ import { HEARTBEAT_CALLS_MAX } from './heartbeat.ts';
 import { LOADS } from './loads.ts';
 import { NEIGHBOUR } from './neighbour.ts';
 import { parseOptions } from './options.ts';
-import { goalsOf, publish, report } from './report.ts';
-import { type Result, readResults, syncMs, writeResults } from './results.ts';
+import { resultsPage } from './publish.ts';
+import { goalsOf, report } from './report.ts';
+import { type Result, readResults, syncMs } from './results.ts';
 import { GROUPS } from './row.ts';
 import { rowsNamed } from './rows.ts';
 
@@ -40,16 +41,13 @@ function resultOf(figure: string, rounds: number[][], other = 'etcd 3.7.5'): Res
 describe('a benchmark run', () => {
   // The faults have tests of their own.
   it.each(GROUPS.filter((group) => group !== 'faults'))(
-    'measures the group %s, and publishes its rows in the README',
+    'measures the group %s, and publishes its rows',
     // At any scale, `neighbour` waits 31 s on each side until a Go leader truncates its log.
     { timeout: 600_000 },
     async (group) => {
       const out = join(directory, 'results/node26.json');
       await bench(`--out=${out}`, `--rows=${group}`);
-      const template = readFileSync(join(import.meta.dirname, 'README.md'), 'utf8');
-      writeFileSync(join(directory, 'README.md'), template.replace(/^\|.*\n/gm, ''));
-      publish(directory);
-      const page = readFileSync(join(directory, 'README.md'), 'utf8');
+      const page = resultsPage(join(directory, 'results'));
       expect(page).not.toMatch(/NaN|undefined|\*\*failed/);
       const results = readResults(out);
       for (const { name, lines } of rowsNamed([group])) {
@@ -165,15 +163,10 @@ describe('the benchmark report', () => {
     expect(report({ 'txn-put': resultOf('warm.rate', [[1, 1]], 'abc') })).toContain('| 1.00 |');
   });
 
-  it('publishes a chart, and a table without goals', () => {
-    const site = join(directory, 'chart');
+  it('charts a lower rate as worse, and counts the faults that have no line', () => {
     const results = { 'txn-put': resultOf('warm.rate', [[50, 100]]) };
     const faults = { 'give-up': resultOf('put', [[100, 100]]) };
-    writeResults(join(site, 'results/node26.json'), { ...results, ...faults });
-    writeFileSync(join(site, 'README.md'), '<!-- results node26.json one -->\n<!-- /results -->');
-    publish(site);
-    expect(readFileSync(join(site, 'README.md'), 'utf8')).toContain('| 50 / 100 | 0.50 |');
-    const chart = readFileSync(join(site, 'results/ratios.svg'), 'utf8');
+    const chart = chartOf({ ...results, ...faults });
     expect(chart).toContain(`<circle cx="${/x="(\d+)".*>2× worse/.exec(chart)?.[1]}"`);
     expect(chart).not.toContain('give-up');
     expect(chart).toContain('Of all 1 measured faults, etcd-node does worse in 1.');
@@ -194,23 +187,10 @@ describe('the benchmark report', () => {
     expect(drawn).toHaveLength(lines.length);
   });
 
-  it('charts only results of one machine', () => {
-    const results = readResults(join(import.meta.dirname, 'results/node26.json'));
-    const lines = SECTIONS.flatMap((section) => section.lines);
-    expect([...new Set(lines.map(([row]) => results[row]?.conditions.machine))]).toHaveLength(1);
-  });
-
-  it('publishes only the first comparison of a run with three servers', () => {
-    const site = join(directory, 'three-sides');
+  it('reports every comparison of a run with three servers', () => {
     const { conditions, ...result } = resultOf('warm.rate', [[200, 100, 50]]);
     const sides = [...conditions.sides, 'abc'];
     const results = { 'put-1': { ...result, conditions: { ...conditions, sides } } };
-    writeResults(join(site, 'results/a.json'), results);
-    writeFileSync(join(site, 'README.md'), '<!-- results a.json -->\n<!-- /results -->');
-    publish(site);
-    const page = readFileSync(join(site, 'README.md'), 'utf8');
-    expect(page).toContain('| 200 / 100 |');
-    expect(page).not.toContain('against abc');
     expect(report(results)).toContain('against abc');
   });
 });

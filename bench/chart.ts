@@ -133,7 +133,7 @@ function tickLabel(tick: number): string {
 }
 
 /** The chart has room for only a few faults, so this counts them all. */
-function faultSummary(results: Results): string {
+export function faultSummary(results: Results): string {
   const faults = ROWS.flatMap(({ name, group }) => {
     const result = results[name];
     return group === 'faults' && result !== undefined ? result : [];

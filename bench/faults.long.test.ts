@@ -19,7 +19,7 @@ import {
 import { KNOWN_LOSSES } from './faults/known-losses.ts';
 import { faultCells, verdictOf } from './faults/verdict.ts';
 import { Lanes } from './lanes.ts';
-import { publish } from './report.ts';
+import { resultsPage } from './publish.ts';
 import { type Result, readResults, writeResults } from './results.ts';
 import type { Figures } from './row.ts';
 import { rowsNamed } from './rows.ts';
@@ -104,13 +104,8 @@ describe('the verdict of a fault benchmark', () => {
 
   it("is published as one table row, with figures worse than etcd's in bold", () => {
     const result = resultOf({ put: thrice(99.99), resumed: thrice(9) }, { resumed: thrice(5900) });
-    writeResults(join(directory, 'results/a.json'), { 'failover-kill': result });
-    writeFileSync(
-      join(directory, 'README.md'),
-      '<!-- results a.json faults -->\n<!-- /results -->',
-    );
-    publish(directory);
-    expect(readFileSync(join(directory, 'README.md'), 'utf8')).toContain(
+    writeResults(join(directory, 'results/node26.json'), { 'failover-kill': result });
+    expect(resultsPage(join(directory, 'results'))).toContain(
       '| `failover-kill`: fault | __99.9 / 100__ | 100 | 100 | 5 | 20 |  | 0 | 0 | 100 | 100 | ' +
         'resumed after 9 / 5 900 ms |\n',
     );

@@ -1,4 +1,8 @@
-/** The row for a fleet of Go clients that list at once and then watch, over a slow link. */
+/**
+ * The row for a fleet of Go clients that list at once and then watch, over a slow link. Only
+ * etcd-node has a memory limit, whose cgroup needs root. The bystander is not on that link, and its
+ * p99 covers a put, its event, a get and a lease renewal.
+ */
 
 import { FLEET_LOAD, FLEET_MEMORY_MIB, runFleet } from '../test/server/clients/fleet.ts';
 import { MemoryGroup } from '../test/server/clients/memory-group.ts';

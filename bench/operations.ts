@@ -183,6 +183,7 @@ const takeOver: Row = {
 /** Longer than the pause before a comparison and its hashes together. */
 const COMPARED_MS = 4000;
 
+/** Only etcd-node compares its data with its peers' after the restart. */
 const compared: Row = {
   name: 'compared',
   group: 'other',

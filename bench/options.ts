@@ -23,7 +23,7 @@ export const HELP = `Usage: npm run bench -- [options]
   --profile DIR   writes CPU profiles of the measured build, which slows it
   --out FILE      saves every round, and keeps the file's other rows
   --resume        keeps the rounds in that file, and measures the missing ones
-  --publish       only regenerates the tables of bench/README.md from bench/results
+  --publish       only regenerates the chart and the published tables from bench/results
   --guard         runs all sides at once; fails above ${GUARD_RATIO_MAX} times the best release's CPU time,
                   or if a heartbeat makes too many calls
   --parallel N    clusters that run at a time in the group faults (default: 4)

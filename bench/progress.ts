@@ -1,6 +1,7 @@
 /**
  * The row for a watch progress request under read load. As in etcd's e2e test of watch delays, the
- * watch shares its connection with ten readers of 5 MB each.
+ * watch shares its connection with ten readers of 5 MB each. The times include the delay of this
+ * Node client.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';

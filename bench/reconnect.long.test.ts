@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
@@ -12,7 +12,6 @@ import {
   type TrialResult,
   trialRow,
   trialsTable,
-  withTables,
 } from './reconnect/series.ts';
 import { EVENTS, type Event, type Outcome, runTrial } from './reconnect/trial.ts';
 import { buildSide } from './sides.ts';
@@ -116,10 +115,5 @@ describe("the reconnect benchmark's report", () => {
     expect(trialRow(good)).not.toContain('generator');
     expect(trialRow({ ...good, generatorCpu: 90 })).toContain('generator at its limit');
     expect(trialRow({ ...good, generatorLagMs: 900 })).toContain('generator at its limit');
-  });
-
-  it.each(['README.md', '../docs/patroni.md'])('replaces the earlier results in %s', (file) => {
-    const page = readFileSync(join(import.meta.dirname, file), 'utf8');
-    expect(withTables(withTables(page, 'old'), 'new')).toContain('reconnect -->\nnew\n<!-- /');
   });
 });

@@ -1,13 +1,13 @@
 /** `npm run bench -- reconnect` finds the largest fleet of Patroni nodes that survives an outage. */
 
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { rsaKeys } from '../test/support/certificates.ts';
 import { RELEASES } from '../test/support/releases.mjs';
 import { OWN_DIST } from './options.ts';
 import { runDirectory } from './processes.ts';
+import { publish } from './publish.ts';
 import { issueCertificates } from './reconnect/members.ts';
 import {
   runSeries,
@@ -15,8 +15,6 @@ import {
   TRIALS_HEAD,
   type TrialResult,
   trialRow,
-  trialsTable,
-  withTables,
 } from './reconnect/series.ts';
 import { EVENTS, runTrial } from './reconnect/trial.ts';
 import { machine, syncMs } from './results.ts';
@@ -33,7 +31,7 @@ const HELP = `Usage: npm run bench -- reconnect [options]
   --min N        if the first one fails, it is halved down to this size (default: 30)
   --limit S      the seconds in which a fleet must recover (default: 60)
   --out FILE     appends each trial as a line of JSON
-  --publish      only writes bench/results/reconnect.jsonl into bench/README.md and docs/patroni.md
+  --publish      only regenerates the chart and the published tables from bench/results
   --dir DIR      where members keep their data, on a disk (default: the temporary directory)`;
 
 const { values: options } = parseArgs({
@@ -98,20 +96,6 @@ async function measure(): Promise<void> {
     }
   }
   console.log(`\n${summaryTable(results)}`);
-}
-
-function publish(): void {
-  const saved = readFileSync(join(import.meta.dirname, 'results/reconnect.jsonl'), 'utf8');
-  const results = saved
-    .trim()
-    .split('\n')
-    .map((line): TrialResult => JSON.parse(line));
-  const update = (page: string, tables: string): void => {
-    const path = join(import.meta.dirname, page);
-    writeFileSync(path, withTables(readFileSync(path, 'utf8'), tables));
-  };
-  update('README.md', `${summaryTable(results)}\n\n${trialsTable(results)}`);
-  update('../docs/patroni.md', summaryTable(results));
 }
 
 if (options.help) console.log(HELP);

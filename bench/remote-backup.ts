@@ -1,4 +1,8 @@
-/** The row for `etcdctl snapshot save` over a long link, from a member under a memory limit. */
+/**
+ * The row for `etcdctl snapshot save` over a long link, from a member under a memory limit. A TUN
+ * device delays the packets, so that TCP sees the round trip; the readers are not on that link. It
+ * needs root, gcc and a kernel with BBR.
+ */
 
 import { statSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,10 +1,7 @@
-/** Turns results into Markdown tables, judges them against their goals, and updates the README. */
+/** Turns results into Markdown tables, and judges them against their goals. */
 
-import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { chartOf } from './chart.ts';
 import { FAULT_COLUMNS, faultCells } from './faults/verdict.ts';
-import { type Result, type Results, readResults, valuesOf } from './results.ts';
+import { type Result, type Results, valuesOf } from './results.ts';
 import { GROUPS, type Group, grouped, type Line, type Row } from './row.ts';
 import { ROWS } from './rows.ts';
 import { median, percentile, ratioOf } from './statistics.ts';
@@ -80,13 +77,25 @@ function columnsOf({ group, lines }: Row): readonly string[] {
   return lines === undefined ? LOAD_COLUMNS : OTHER_COLUMNS;
 }
 
-/** The table of those rows that have results. */
-function tableOf(heads: readonly string[], rows: readonly Row[], results: Results): string {
-  const measured = rows.flatMap((row) => {
+interface Measured {
+  readonly row: Row;
+  readonly result: Result;
+}
+
+/** Those rows that have results, grouped by their commit, Node and machine. */
+function comparable(rows: readonly Row[], results: Results): Measured[][] {
+  const groups = new Map<string, Measured[]>();
+  for (const row of rows) {
     const result = results[row.name];
-    return result === undefined ? [] : [{ row, result }];
-  });
-  if (measured.length === 0) return '';
+    if (result === undefined) continue;
+    const { commit, node, machine } = result.conditions;
+    const key = [commit, node, machine].join();
+    groups.set(key, [...(groups.get(key) ?? []), { row, result }]);
+  }
+  return [...groups.values()];
+}
+
+function tableOf(heads: readonly string[], measured: readonly Measured[]): string {
   const distinct = (of: (result: Result) => unknown): string =>
     [...new Set(measured.map(({ result }) => of(result)))].join(', ');
   const counts = measured.map(({ result }) => result.rounds.length);
@@ -118,38 +127,11 @@ function tableOf(heads: readonly string[], rows: readonly Row[], results: Result
 
 export function report(results: Results, groups: readonly Group[] = GROUPS): string {
   const rows = ROWS.filter(({ group }) => groups.includes(group));
-  const tables = [LOAD_COLUMNS, OTHER_COLUMNS, FAULT_COLUMNS].map((heads) => {
+  const tables = [LOAD_COLUMNS, OTHER_COLUMNS, FAULT_COLUMNS].flatMap((heads) => {
     const alike = rows.filter((row) => columnsOf(row) === heads);
-    return tableOf(heads, alike, results);
+    return comparable(alike, results).map((measured) => tableOf(heads, measured));
   });
-  return tables.filter((table) => table !== '').join('\n');
-}
-
-/** Goals guide the work on a change, and tell a reader of the page nothing. */
-function withoutGoals(tables: string): string {
-  return tables.replace(/; goal [\d.]+/g, '').replace(/\*\*(\d[^*]*)\*\*/g, '$1');
-}
-
-/** Redraws the chart, and rewrites from `<!-- results FILE [GROUP] -->` to `<!-- /results -->`. */
-export function publish(directory: string): void {
-  const path = join(directory, 'README.md');
-  const page = readFileSync(path, 'utf8').replace(
-    /(<!-- results (\S+)(?: (\w+))? -->\n)[\s\S]*?(?=<!-- \/results -->)/g,
-    (old, marker: string, file: string, group: Group | undefined) => {
-      const results = readResults(join(directory, 'results', file));
-      // Further sides, such as an earlier release, stay in the file.
-      for (const [name, { conditions, ...result }] of Object.entries(results)) {
-        const sides = conditions.sides.slice(0, 2);
-        results[name] = { ...result, conditions: { ...conditions, sides } };
-      }
-      const tables = report(results, group && [group]);
-      if (tables === '') console.error(`No results for ${marker.trim()}: left as it is.`);
-      return tables === '' ? old : marker + withoutGoals(tables);
-    },
-  );
-  writeFileSync(path, page);
-  const chart = chartOf(readResults(join(directory, 'results/node26.json')));
-  writeFileSync(join(directory, 'results/ratios.svg'), chart);
+  return tables.join('\n');
 }
 
 /** Judges each line of a row against etcd: a count by its sum, and any other by its median ratio. */

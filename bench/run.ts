@@ -12,7 +12,8 @@ import { guard } from './guard.ts';
 import { Lanes } from './lanes.ts';
 import { HELP, type Options, OWN_DIST, parseOptions } from './options.ts';
 import { run, runDirectory } from './processes.ts';
-import { goalsOf, publish, report } from './report.ts';
+import { publish } from './publish.ts';
+import { goalsOf, report } from './report.ts';
 import {
   machine,
   type Result,
@@ -184,7 +185,7 @@ function messageOf(error: unknown): string {
 try {
   const options = parseOptions(process.argv.slice(2));
   if (options.help) console.log(HELP);
-  else if (options.publish) publish(import.meta.dirname);
+  else if (options.publish) publish();
   else process.exitCode = (await measure(options)) ? 0 : 1;
 } catch (error) {
   console.error(`${messageOf(error)}\nSee npm run bench -- --help.`);

@@ -105,10 +105,3 @@ export function trialsTable(results: readonly TrialResult[]): string {
   );
   return [TRIALS_HEAD, ...sorted.map(trialRow)].join('\n');
 }
-
-/** Replaces the text between `<!-- reconnect -->` and `<!-- /reconnect -->`. */
-export function withTables(page: string, tables: string): string {
-  const marked = /(?<=<!-- reconnect -->\n)[\s\S]*?(?=<!-- \/reconnect -->)/;
-  if (!marked.test(page)) throw new Error('the page has no place for the results');
-  return page.replace(marked, () => `${tables}\n`);
-}

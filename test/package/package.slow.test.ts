@@ -56,6 +56,7 @@ it('the npm package contains the build, source maps, sources and docs, but no te
       'CHANGELOG.md',
       'SECURITY.md',
       'bench/README.md',
+      'bench/results/README.md',
       'examples/embedded/registry.test.js',
       'fixtures/go/etcdtest.go',
       'fixtures/python/pytest_etcd_node/py.typed',

@@ -1,0 +1,95 @@
+// The published figures are those of bench/results. `npm run bench -- --publish` updates them.
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { comparisonTable } from './headlines.ts';
+import { publishedFiles, readTrials, resultsPage, withTable } from './publish.ts';
+import { type Result, type Results, readResults, writeResults } from './results.ts';
+import { rowsNamed } from './rows.ts';
+
+const RESULTS = join(import.meta.dirname, 'results');
+const FILES = readdirSync(RESULTS).filter((name) => name.endsWith('.json'));
+
+const read = (path: string): string => readFileSync(join(import.meta.dirname, '..', path), 'utf8');
+const saved = (file: string): Results => readResults(join(RESULTS, file));
+
+/** One round, in which the sides measure 200, 100 and 50. */
+function resultOf(figure: string, more = {}): Result {
+  const about = { title: 'load', commit: 'c', node: '26', machine: 'm', coldOnly: false };
+  return {
+    conditions: { ...about, sides: ['etcd-node', 'etcd 3.7.5', '0.9.0'], ...more },
+    ...{ date: 'd', syncMs: 1, bareMib: 40 },
+    rounds: [[200, 100, 50].map((value) => ({ [figure]: value }))],
+  };
+}
+
+function pageOf(file: string, results: Results): string {
+  const directory = mkdtempSync(join(tmpdir(), 'etcd-bench-test-'));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  writeResults(join(directory, file), results);
+  return resultsPage(directory);
+}
+
+it.each(Object.entries(publishedFiles()).map(([path, text]) => ({ path, text })))(
+  '$path has the figures of bench/results',
+  ({ path, text }) => expect(read(path)).toBe(text),
+);
+
+it('the saved results are of one machine, and the trials of the fleet of one commit', () => {
+  const results = FILES.flatMap((file) => Object.values(saved(file)));
+  expect(new Set(results.map(({ conditions }) => conditions.machine)).size).toBe(1);
+  expect(new Set(readTrials(RESULTS).map(({ about }) => about.split(',')[0])).size).toBe(1);
+});
+
+it.each(FILES)('the commands of the benchmark page measure exactly the rows of %s', (file) => {
+  const commands = read('bench/README.md').matchAll(/^measure (\S+) .*--rows (\S+)/gm);
+  const names = [...commands].flatMap(([, out, rows = '']) =>
+    out === file ? rows.split(',') : [],
+  );
+  const rows = rowsNamed(names).map(({ name }) => name);
+  expect(rows.sort()).toEqual(Object.keys(saved(file)).sort());
+});
+
+it.each(['commit', 'machine', 'node'])(
+  'rows that differ in their %s get separate tables',
+  (key) => {
+    const tables = (more: object) =>
+      pageOf('node26.json', {
+        'put-1': resultOf('warm.rate'),
+        'txn-put': resultOf('warm.rate', more),
+      }).match(/^Commit /gm);
+    expect(tables({})).toHaveLength(1);
+    expect(tables({ [key]: 'other' })).toHaveLength(2);
+  },
+);
+
+it("the README's table names a single commit below it, and several in a column", () => {
+  const results = saved('node26.json');
+  for (const { conditions } of Object.values(results)) Object.assign(conditions, { commit: 'a' });
+  expect(comparisonTable(results)).toMatch(/\| Result \|\n.*from commit a\.$/s);
+  Object.assign(results['light']?.conditions ?? {}, { commit: 'b' });
+  expect(comparisonTable(results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|\n/s);
+});
+
+it.each(['node26.json', 'aged-large.json'])(
+  'the aged rows of %s are compared with etcd and with the earlier release',
+  (file) => {
+    const figure = rowsNamed(['aged-hot'])[0]?.lines?.[0]?.figure ?? '';
+    expect(pageOf(file, { 'aged-hot': resultOf(figure) })).toMatch(
+      /etcd-node \/ etcd 3.7.5 .*\| 200 \/ 100 \| 2.00 \|.*etcd-node \/ 0.9.0 .*\| 200 \/ 50 \| 4.00 \|/s,
+    );
+  },
+);
+
+it('other rows are published without their goals and without a third side', () => {
+  const page = pageOf('node26.json', { 'txn-put': resultOf('warm.rate') });
+  expect(page).toContain('| 200 / 100 | 2.00 |');
+  expect(page).not.toContain('0.9.0');
+});
+
+it('a table replaces the marked part of a page, which must exist', () => {
+  const page = (table: string): string => `a\n<!-- results -->\n${table}\n<!-- /results -->\nb`;
+  expect(withTable(page('old'), 'new')).toBe(page('new'));
+  expect(() => withTable('a', 'new')).toThrow('no place for the results');
+});
