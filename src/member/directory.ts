@@ -1,11 +1,12 @@
 /** The two implementations of `DataDirectory`: on disk with LevelDB, and in memory. */
 
 import { statSync } from 'node:fs';
+import { dirname } from 'node:path';
 import type { Disk, StartupObserver } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
-import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
+import { missingDirs, storeNames, systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
 import { checkReached, digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
 import { storedPosition } from '../replica/apply/position.ts';
 import { BootstrapError, makeMemberDirs } from '../replica/bootstrap/bootstrap.ts';
@@ -71,8 +72,13 @@ export function diskDirectory(
 /** Creates the data directory if needed, and locks it. Rejects if it is unusable or in use. */
 async function lockDataDir(disk: Disk, config: Settings, log: Log): Promise<Unlock> {
   const { memberDir, snapDir } = effective(config);
+  // The WAL creates and syncs its own directory, but not the ones above it.
+  const walParents = config.walDir === '' ? [] : missingDirs(dirname(config.walDir));
+  const created = [...missingDirs(config.dataDir), ...walParents];
   touchDirectories({ data: config.dataDir, member: memberDir }, log);
   await makeMemberDirs(disk, config);
+  for (const dir of walParents) await disk.makeDir(dir);
+  await storeNames(disk, created);
   const unlock = await tryLock(`${memberDir}/lock`).catch((cause: unknown) => {
     throw new EngineError('unreadable', `${memberDir}/lock`, cause);
   });

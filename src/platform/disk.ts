@@ -91,6 +91,21 @@ function makeDirs(path: string): void {
   }
 }
 
+/** Lists the directories on the way to `path`, inclusive, that do not exist yet, deepest first. */
+export function missingDirs(path: string): readonly string[] {
+  const dir = resolve(path);
+  return fs.existsSync(dir) || dirname(dir) === dir ? [] : [dir, ...missingDirs(dirname(dir))];
+}
+
+/** Makes the names of new directories durable, except in a parent that may not be read. */
+export async function storeNames(disk: Disk, created: readonly string[]): Promise<void> {
+  for (const dir of created) {
+    await disk.syncDir(dirname(dir)).catch((cause: NodeJS.ErrnoException) => {
+      if (cause.code !== 'EACCES') throw cause;
+    });
+  }
+}
+
 function isDir(path: string): boolean {
   return fs.statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }

@@ -4,8 +4,8 @@
  */
 
 import { lstatSync, readdirSync, rmdirSync } from 'node:fs';
-import { dirname, join, resolve, sep } from 'node:path';
-import { systemDisk } from '../../platform/disk.ts';
+import { join, resolve, sep } from 'node:path';
+import { missingDirs, storeNames, systemDisk } from '../../platform/disk.ts';
 import { RESTORING_DIR } from '../../replica/bootstrap/bootstrap.ts';
 import { isTempSegment, parseSegmentFile } from '../../wal/segment.ts';
 import { exists } from '../commands/files.ts';
@@ -39,13 +39,16 @@ function isFree(path: string): boolean {
   }
 }
 
-/** If `restore` fails, removes the files and directories that it has created, and no others. */
+/**
+ * Makes the directories that `restore` creates durable. If it fails, removes the files and
+ * directories that it has created, and no others.
+ */
 export async function removingOnError(
   dataDir: string,
   walDir: string,
   restore: () => Promise<void>,
 ): Promise<void> {
-  const created = [walDir, dataDir].flatMap((path) => missingParts(resolve(path)));
+  const created = [walDir, dataDir].flatMap(missingDirs);
   try {
     await restore();
   } catch (error) {
@@ -57,9 +60,5 @@ export async function removingOnError(
     for (const path of created) if (exists(path) && namesIn(path).length === 0) rmdirSync(path);
     throw error;
   }
-}
-
-/** Lists the directories on the way to `path`, inclusive, that do not exist yet, deepest first. */
-function missingParts(path: string): readonly string[] {
-  return exists(path) || dirname(path) === path ? [] : [path, ...missingParts(dirname(path))];
+  await storeNames(systemDisk, created);
 }

@@ -3,6 +3,7 @@ import './recorder.ts';
 import { existsSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { startEtcd } from '../../../src/index.ts';
+import { storeNames, systemDisk } from '../../../src/platform/disk.ts';
 import { BACKEND } from './backend-scenarios.ts';
 import { FILES } from './file-scenarios.ts';
 import { record, type Scenario } from './losses.ts';
@@ -38,4 +39,10 @@ it('a member in memory keeps its data directory in a simulated power loss', asyn
   await etcd.crash();
   await etcd.restart();
   expect(await etcd.dump()).toEqual({ key: 'value' });
+});
+
+it('a parent that may not be read is left unsynced, and any other failure is reported', async () => {
+  const failing = (code: string) => ({ ...systemDisk, syncDir: () => Promise.reject({ code }) });
+  await expect(storeNames(failing('EACCES'), ['a/b'])).resolves.toBeUndefined();
+  await expect(storeNames(failing('EIO'), ['a/b'])).rejects.toEqual({ code: 'EIO' });
 });

@@ -71,6 +71,14 @@ export const PROGRAMS = {
       }),
     recover: keys,
   },
+  'new directories': {
+    run: (root, recorder) =>
+      withMember({ dataDir: `${root}/a/data`, walDir: `${root}/b/c/wal` }, async ({ client }) => {
+        await client.put('key', 'value');
+        recorder.acknowledge();
+      }),
+    recover: (root) => keys(`${root}/a/data`, `${root}/b/c/wal`),
+  },
   repair: {
     prepare: (root) => copyOrigin(root).then(() => rmSync(`${root}/${DB}/CURRENT`)),
     run: (dataDir) => withMember({ dataDir }, async () => {}),
@@ -97,6 +105,10 @@ export const PROGRAMS = {
       etcdutl('snapshot', 'restore', SNAPSHOT, `--data-dir=${root}/data`, `--wal-dir=${root}/wal`),
     recover: async (root) =>
       existsSync(`${root}/data/member`) && keys(`${root}/data`, `${root}/wal`),
+  },
+  'restore into new directories': {
+    run: (root) => etcdutl('snapshot', 'restore', SNAPSHOT, `--data-dir=${root}/a/data`),
+    recover: async (root) => existsSync(`${root}/a/data/member`) && keys(`${root}/a/data`),
   },
   salvage: { run: (root) => etcdutl('salvage', ORIGIN, `${root}/a.db`), recover: backupsIn },
   save: {
