@@ -40,7 +40,7 @@ affects() {
     test/compat/README.md) [ "$1" = etcd-e2e ] ;;
     docs/*.md) [[ $1 =~ ^(cluster|simulation|kit|lab-check|package|install|project)$ ]] ;;
     *.md) [ "$1" = project ] ;;
-    bench/*) [[ $1 =~ ^(clients|speed|project)$ ]] ;;
+    bench/*) [[ $1 =~ ^(speed|project)$ ]] ;;
     *.*.test.ts) subject_of "$2" && [ "$1" = "$SUBJECT" ] ;;
     *.test.ts) [ "$1" = project ] ;;
     # The support files of these directories serve few stages. Every suite loads the table's reporter.

@@ -6,12 +6,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { keyOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { Authority } from '../test/support/certificates.ts';
+import { Connection } from '../test/support/grpc.ts';
 import type { Address } from '../test/support/member-flags.ts';
 import { freePort } from '../test/support/ports.ts';
 import type { Program } from '../test/support/program.ts';
 import { Server, serversOf } from '../test/support/server.ts';
 import type { Barrier } from './barrier.ts';
-import { Connection } from './grpc.ts';
 import { cpuMs, elapsedMs, killedAtExit, peakMib } from './processes.ts';
 import { PROFILE_HOOK, profiled } from './profile.ts';
 import type { Side } from './sides.ts';
@@ -82,7 +82,7 @@ export class Member {
     const program = killedAtExit(this.#server.spawn([], this.#place.within(command)));
     for (const end = performance.now() + READY_MS_MAX; ; await sleep(this.#place.pollMs)) {
       this.#running?.connection.close();
-      this.#running = { program, connection: new Connection(this.url, this.ca) };
+      this.#running = { program, connection: new Connection(this.url, { ca: this.ca }) };
       try {
         await this.connection.call(unaryMethods.put, SEED);
         return;

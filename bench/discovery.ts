@@ -6,8 +6,8 @@ import { keyOf } from '../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../src/client/rpc.ts';
 import { decodeWatchCreateRequest } from '../src/codec/gen/etcdserverpb.ts';
 import { decode } from '../src/codec/wire.ts';
+import { frame, messagesOf } from '../test/support/grpc.ts';
 import type { Member } from './cluster.ts';
-import { frame, messagesOf } from './grpc.ts';
 import { inParallel } from './processes.ts';
 import { check, grouped, type Line, type Row, scaled } from './row.ts';
 

@@ -9,7 +9,7 @@ import { keyOf } from '../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../src/client/rpc.ts';
 import { decodeWatchCreateRequest } from '../src/codec/gen/etcdserverpb.ts';
 import { decode } from '../src/codec/wire.ts';
-import { type Connection, frame, messagesOf } from './grpc.ts';
+import { type Connection, frame, messagesOf } from '../test/support/grpc.ts';
 import { elapsedMs, inParallel } from './processes.ts';
 import { check, type Row, scaled } from './row.ts';
 import { median } from './statistics.ts';

@@ -3,8 +3,8 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { unaryMethods } from '../../src/client/rpc.ts';
+import { Connection } from '../../test/support/grpc.ts';
 import { type Cluster, type Member, SEED } from '../cluster.ts';
-import { Connection } from '../grpc.ts';
 import { childrenCpuMs, elapsedMs } from '../processes.ts';
 import type { Figures, Line } from '../row.ts';
 

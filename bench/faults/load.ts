@@ -10,7 +10,7 @@ import { must } from '../../src/base/assert.ts';
 import type { Key, LeaseId } from '../../src/base/types.ts';
 import { keyOf, pairOf } from '../../src/client/kv/pairs.ts';
 import { unaryMethods } from '../../src/client/rpc.ts';
-import { Connection } from '../grpc.ts';
+import { Connection } from '../../test/support/grpc.ts';
 import { CALL_MS_MAX, type Call, KINDS, type Kind, type Stored } from './figures.ts';
 import type { Testbed } from './testbed.ts';
 
@@ -159,7 +159,7 @@ export class Load {
     let connection = this.#connections.get(member);
     if (connection === undefined || connection.isClosed) {
       const { url, ca } = this.#testbed.member(member);
-      connection = new Connection(url, ca);
+      connection = new Connection(url, { ca });
       this.#connections.set(member, connection);
     }
     return connection;

@@ -2,12 +2,12 @@
 // retries, and begins each round on time even if earlier ones still wait, so it hides no delay.
 import { deepStrictEqual, ok } from 'node:assert';
 import { createHash } from 'node:crypto';
-import { Connection, frame, messagesOf } from '../../../bench/grpc.ts';
 import { decodeKeyValue, decodeWatchEvent } from '../../../src/client/kv/decode.ts';
 import { keyOf } from '../../../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../../../src/client/rpc.ts';
 import { decodeWatchCreateRequest } from '../../../src/codec/gen/etcdserverpb.ts';
 import { decode } from '../../../src/codec/wire.ts';
+import { Connection, frame, messagesOf } from '../../support/grpc.ts';
 
 const LEASE_SECONDS = 5;
 const ROUND_MS = 50;

@@ -7,13 +7,13 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
-import { Connection } from '../../../bench/grpc.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { keyFromText } from '../../../src/base/types.ts';
 import { unaryMethods } from '../../../src/client/rpc.ts';
 import { Auth, KV, Maintenance, Watch } from '../../../src/codec/gen/methods.ts';
 import { wireFromJson } from '../../../src/codec/json.ts';
 import { CLIENT_PREFACE, Flag, FrameType } from '../../../src/h2/frames.ts';
+import { Connection } from '../../support/grpc.ts';
 import * as h2 from '../../support/http2-peer.ts';
 import { Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
 import {

@@ -5,18 +5,18 @@
  */
 
 import { Agent, request } from 'node:http';
-import { type ClientHttp2Session, connect } from 'node:http2';
 import { request as requestTls, Agent as TlsAgent } from 'node:https';
+import { keyOf } from '../../../src/client/kv/pairs.ts';
+import { type Method, unaryMethods } from '../../../src/client/rpc.ts';
+import { Connection } from '../../support/grpc.ts';
 import { OWN_PREFIX } from './attack.ts';
 import type { Member } from './member.ts';
-import { grpcMessage } from './messages.ts';
 import { type Door, pause } from './wire.ts';
 
 const RESPONSE_MS_MAX = 20_000;
 const OWN_DELAY_MS_MAX = 100;
-const KEY = Buffer.from('probe');
-const PUT = Buffer.concat([Buffer.from([0x0a, KEY.length]), KEY, Buffer.from([0x12, 1, 0x31])]);
-const RANGE = Buffer.concat([Buffer.from([0x0a, KEY.length]), KEY]);
+const KEY = keyOf('probe');
+const VALUE = Buffer.from('1');
 
 export interface ProbeFigures {
   probes: number;
@@ -40,7 +40,7 @@ export class Probes {
   readonly #agent: Agent;
   /** Root's token, if authentication is enabled. */
   #token: string | null = null;
-  #session: ClientHttp2Session | null = null;
+  #connection: Connection | null = null;
   #isStopped = false;
   #running: Promise<unknown> = Promise.resolve();
 
@@ -55,8 +55,10 @@ export class Probes {
   start(): void {
     const requests = async (): Promise<void> => {
       while (!this.#isStopped) {
-        await this.#timed('grpc put', () => this.#grpc('/etcdserverpb.KV/Put', PUT));
-        await this.#timed('grpc get', () => this.#grpc('/etcdserverpb.KV/Range', RANGE));
+        await this.#timed('grpc put', () =>
+          this.#grpc(unaryMethods.put, { key: KEY, value: VALUE }),
+        );
+        await this.#timed('grpc get', () => this.#grpc(unaryMethods.range, { key: KEY }));
         await this.#timed('gateway put', () =>
           this.#json('/v3/kv/put', '{"key":"cA==","value":"MQ=="}'),
         );
@@ -76,7 +78,7 @@ export class Probes {
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#running;
-    this.#session?.destroy();
+    this.#connection?.close();
     this.#agent.destroy();
   }
 
@@ -84,7 +86,7 @@ export class Probes {
   async works(): Promise<boolean> {
     try {
       await this.#json('/v3/kv/put', '{"key":"cA==","value":"MQ=="}');
-      await this.#grpc('/etcdserverpb.KV/Range', RANGE);
+      await this.#grpc(unaryMethods.range, { key: KEY });
       return true;
     } catch {
       return false;
@@ -121,6 +123,7 @@ export class Probes {
     };
     const few = await login('few');
     this.#token = await login('root');
+    this.#connection?.close();
     return few;
   }
 
@@ -156,51 +159,13 @@ export class Probes {
     if (figures.texts.length < 20) figures.texts.push(`${name}: ${error}`);
   }
 
-  #grpc(path: string, message: Buffer): Promise<void> {
-    return new Promise((resolve, reject) => {
-      const session = this.#connected();
-      const timer = setTimeout(() => fail(new Error('no answer')), RESPONSE_MS_MAX);
-      const fail = (error: Error): void => {
-        clearTimeout(timer);
-        session.destroy();
-        this.#session = null;
-        reject(error);
-      };
-      const stream = session.request({
-        ':method': 'POST',
-        ':path': path,
-        'content-type': 'application/grpc',
-        te: 'trailers',
-        ...(this.#token === null ? {} : { token: this.#token }),
-      });
-      let status = 'none';
-      stream.on('response', (headers) => {
-        const { 'grpc-status': code, 'grpc-message': text = '' } = headers;
-        if (code !== undefined) status = `${String(code)} ${String(text)}`.trim();
-      });
-      stream.on('trailers', (trailers) => {
-        status = `${trailers['grpc-status']} ${trailers['grpc-message'] ?? ''}`.trim();
-      });
-      stream.on('error', fail);
-      stream.on('close', () => {
-        clearTimeout(timer);
-        if (status === '0') resolve();
-        else reject(new Error(`status ${status}`));
-      });
-      stream.resume();
-      stream.end(grpcMessage(message));
-    });
-  }
-
-  #connected(): ClientHttp2Session {
-    const known = this.#session;
-    if (known !== null && !known.closed && !known.destroyed) return known;
-    const { port, isTls } = this.#door;
-    const scheme = isTls ? 'https' : 'http';
-    const session = connect(`${scheme}://127.0.0.1:${port}`, { rejectUnauthorized: false });
-    session.on('error', () => undefined);
-    this.#session = session;
-    return session;
+  #grpc<Req>(method: Method<Req, unknown>, message: NoInfer<Partial<Req>>): Promise<unknown> {
+    if (this.#connection === null || this.#connection.isClosed) {
+      const { port, isTls } = this.#door;
+      const url = `${isTls ? 'https' : 'http'}://127.0.0.1:${port}`;
+      this.#connection = new Connection(url, { rejectUnauthorized: false }, this.#token);
+    }
+    return this.#connection.call(method, message, RESPONSE_MS_MAX);
   }
 
   /** A request of the gateway, or without a body any other. */

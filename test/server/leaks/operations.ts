@@ -1,7 +1,7 @@
 // What a member does again and again for months. Each repetition checks that it took place.
 import { readdirSync, renameSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
-import { type ClientHttp2Session, connect as connectH2, constants } from 'node:http2';
+import { constants } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
 import { buffer, text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -10,6 +10,7 @@ import { expect } from 'vitest';
 import { WebSocket } from 'ws';
 import { must } from '../../../src/base/assert.ts';
 import { Authority } from '../../support/certificates.ts';
+import { Connection } from '../../support/grpc.ts';
 import { until } from '../../support/until.ts';
 import { askProbe, type Cluster, HOST, next, ROOT, WAIT_MS } from './cluster.ts';
 
@@ -61,15 +62,15 @@ function newcomer(ca: Authority, i: number): ConnectionOptions {
   return { cert: cert + ca.cert, key, maxVersion: i % 2 === 0 ? 'TLSv1.3' : 'TLSv1.2' };
 }
 
-const sessionTo = ({ url, secureContext }: Cluster): ClientHttp2Session =>
-  connectH2(url, { secureContext }).on('error', () => undefined);
-const keptSessions = new WeakMap<Cluster, ClientHttp2Session>();
+const connectionTo = ({ url, secureContext, token }: Cluster): Connection =>
+  new Connection(url, { secureContext }, token);
+const keptConnections = new WeakMap<Cluster, Connection>();
 
 /** One connection for all rounds: closing it would release what its streams left behind. */
-function keptSession(cluster: Cluster): ClientHttp2Session {
-  const session = keptSessions.get(cluster) ?? sessionTo(cluster);
-  keptSessions.set(cluster, session);
-  return session;
+function keptConnection(cluster: Cluster): Connection {
+  const connection = keptConnections.get(cluster) ?? connectionTo(cluster);
+  keptConnections.set(cluster, connection);
+  return connection;
 }
 
 /**
@@ -89,14 +90,8 @@ async function steadyConnections({ members }: Cluster): Promise<void> {
 }
 
 /** A stream that has got its first response. */
-async function grpcStream(
-  session: ClientHttp2Session,
-  token: string,
-  method: string,
-  message: Buffer,
-) {
-  const headers = { ':method': 'POST', 'content-type': 'application/grpc', te: 'trailers', token };
-  const stream = session.request({ ...headers, ':path': `/etcdserverpb.${method}` });
+async function grpcStream(connection: Connection, method: string, message: Buffer) {
+  const stream = connection.open(`etcdserverpb.${method}`);
   stream.on('error', () => undefined).write(message);
   await next(stream, 'data');
   return stream;
@@ -166,12 +161,7 @@ export const OPERATIONS = {
   },
   'gRPC streams that end well': {
     async run(cluster, i) {
-      const stream = await grpcStream(
-        keptSession(cluster),
-        cluster.token,
-        'Lease/LeaseKeepAlive',
-        RENEWAL,
-      );
+      const stream = await grpcStream(keptConnection(cluster), 'Lease/LeaseKeepAlive', RENEWAL);
       expect(await next(stream.end(), 'trailers')).toHaveProperty('0.grpc-status', '0');
       await using watcher = cluster.client.watch(`k${i}`);
       await watcher.ready();
@@ -179,14 +169,15 @@ export const OPERATIONS = {
   },
   'gRPC streams that end badly': {
     async run(cluster) {
-      const watch = (session: ClientHttp2Session) =>
-        grpcStream(session, cluster.token, 'Watch/Watch', WATCH);
-      (await watch(keptSession(cluster))).close(constants.NGHTTP2_CANCEL);
-      const garbled = (await watch(keptSession(cluster))).end(Buffer.from('0000000001ff', 'hex'));
+      const watch = (connection: Connection) => grpcStream(connection, 'Watch/Watch', WATCH);
+      (await watch(keptConnection(cluster))).close(constants.NGHTTP2_CANCEL);
+      const garbled = (await watch(keptConnection(cluster))).end(
+        Buffer.from('0000000001ff', 'hex'),
+      );
       expect(await next(garbled, 'trailers')).toHaveProperty('0.grpc-status', '13');
-      const dropped = sessionTo(cluster);
+      const dropped = connectionTo(cluster);
       await watch(dropped);
-      dropped.destroy();
+      dropped.close();
     },
   },
   'gateway streams that end well': {

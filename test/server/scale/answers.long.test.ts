@@ -1,14 +1,15 @@
 // A 500 MB response over gRPC and JSON. It must arrive complete, in chunks that let other requests
 // run, and without several copies in memory.
 
+import { once } from 'node:events';
 import { request } from 'node:http';
-import { connect, constants } from 'node:http2';
+import { finished } from 'node:stream/promises';
 import { expect } from 'vitest';
+import { Connection, frame } from '../../support/grpc.ts';
 import { atScale, fill, measure, type Site } from './scale.ts';
 
 const KEYS = 34_000;
 const VALUE_BYTES = 15_000;
-const MIB = 2 ** 20;
 /** The range of all keys under `fill/`. */
 const RANGE = { key: 'fill/', rangeEnd: 'fill0' };
 
@@ -37,40 +38,26 @@ atScale('an answer of 500 MB', {}, async (site) => {
 });
 
 /** How many bytes came, and the first of them. */
-function rangeOverGrpc(
+async function rangeOverGrpc(
   { member }: Site,
   method: string,
   more: Buffer,
 ): Promise<{ bytes: number; begin: Buffer }> {
-  const client = connect(`http://${member.endpoint}`, {
-    settings: { initialWindowSize: 16 * MIB },
+  const field = (tag: number, text: string): Buffer =>
+    Buffer.concat([Buffer.from([tag, text.length]), Buffer.from(text)]);
+  const message = Buffer.concat([field(10, RANGE.key), field(18, RANGE.rangeEnd), more]);
+  const connection = new Connection(member.url);
+  const call = connection.open(`etcdserverpb.KV/${method}`).end(frame(message));
+  let bytes = 0;
+  let begin = Buffer.alloc(0);
+  call.on('data', (chunk: Buffer) => {
+    if (begin.length < 5) begin = Buffer.concat([begin, chunk]);
+    bytes += chunk.length;
   });
-  client.once('connect', () => client.setLocalWindowSize(16 * MIB));
-  return new Promise((done, fail) => {
-    const call = client.request({
-      [constants.HTTP2_HEADER_METHOD]: 'POST',
-      [constants.HTTP2_HEADER_PATH]: `/etcdserverpb.KV/${method}`,
-      [constants.HTTP2_HEADER_CONTENT_TYPE]: 'application/grpc',
-      [constants.HTTP2_HEADER_TE]: 'trailers',
-    });
-    let bytes = 0;
-    let begin = Buffer.alloc(0);
-    call.on('data', (chunk: Buffer) => {
-      if (begin.length < 5) begin = Buffer.concat([begin, chunk]);
-      bytes += chunk.length;
-    });
-    call.once('trailers', (trailers) => {
-      client.close();
-      if (trailers['grpc-status'] === '0') done({ bytes, begin });
-      else fail(new Error(JSON.stringify(trailers)));
-    });
-    for (const one of [client, call]) one.once('error', fail);
-    const { key, rangeEnd } = RANGE;
-    const field = (tag: number, text: string): Buffer =>
-      Buffer.concat([Buffer.from([tag, text.length]), Buffer.from(text)]);
-    const message = Buffer.concat([field(10, key), field(18, rangeEnd), more]);
-    call.end(Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message]));
-  });
+  const [[trailers]] = await Promise.all([once(call, 'trailers'), finished(call)]);
+  connection.close();
+  expect(trailers).toMatchObject({ 'grpc-status': '0' });
+  return { bytes, begin };
 }
 
 /** How many bytes came, and the last of them. */

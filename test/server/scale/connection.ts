@@ -1,4 +1,5 @@
 // A gRPC connection for the loads, on etcdctl's transport. It never retries or reconnects.
+// With test/support/grpc.ts, a put would cost the load more CPU time than it costs the member.
 import type { Key } from '../../../src/base/types.ts';
 import { SocketChannel } from '../../../src/cli/etcdctl/transport/channel.ts';
 import { type Method, streamMethods } from '../../../src/client/rpc.ts';

@@ -3,9 +3,15 @@
  * it hides neither a failure nor a delay.
  */
 
-import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
+import {
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  connect,
+  constants,
+  type SecureClientSessionOptions,
+} from 'node:http2';
 import { finished } from 'node:stream/promises';
-import type { Method } from '../src/client/rpc.ts';
+import type { Method } from '../../src/client/rpc.ts';
 
 const PREFIX_BYTES = 5;
 const IDLE_MS_MAX = 120_000;
@@ -49,17 +55,25 @@ export async function* messagesOf(stream: ClientHttp2Stream): AsyncGenerator<Buf
 
 export class Connection {
   readonly #session: ClientHttp2Session;
+  readonly #headers: Record<string, string>;
 
-  constructor(url: string, ca?: string) {
-    const options = { ca, settings: { initialWindowSize: WINDOW_BYTES }, maxSessionMemory: 256 };
+  /** `token` is sent with every call. */
+  constructor(url: string, tls: SecureClientSessionOptions = {}, token: string | null = null) {
+    const grpc = { 'content-type': 'application/grpc', te: 'trailers' };
+    this.#headers = token === null ? grpc : { ...grpc, token };
+    const options = {
+      ...tls,
+      settings: { initialWindowSize: WINDOW_BYTES },
+      maxSessionMemory: 256,
+    };
     this.#session = connect(url, options, (session) => session.setLocalWindowSize(WINDOW_BYTES));
     // The streams report the same error.
     this.#session.on('error', () => undefined);
   }
 
   open(path: string): ClientHttp2Stream {
-    const grpc = { 'content-type': 'application/grpc', te: 'trailers' };
-    const stream = this.#session.request({ ':method': 'POST', ':path': `/${path}`, ...grpc });
+    const headers = { ':method': 'POST', ':path': `/${path}`, ...this.#headers };
+    const stream = this.#session.request(headers);
     stream.setTimeout(IDLE_MS_MAX, () => stream.destroy(new Error(`${path} timed out`)));
     return stream;
   }
