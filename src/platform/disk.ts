@@ -136,9 +136,9 @@ class SystemFile implements DiskFile {
     return (await fstat(this.#fd)).size;
   }
 
-  async read(offset: number, length: number, scratch?: Uint8Array): Promise<Uint8Array> {
+  async read(offset: number, length: number): Promise<Uint8Array> {
     const available = Math.max(0, Math.min(length, (await this.size()) - offset));
-    const bytes = scratch ?? Buffer.allocUnsafeSlow(available);
+    const bytes = Buffer.allocUnsafeSlow(available);
     let filled = 0;
     while (filled < available) {
       const { bytesRead } = await read(

@@ -35,8 +35,7 @@ export async function bulkLoad(directory: string, rows: RowSource, syncs: boolea
 async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerator<PackedRows> {
   for await (const rows of source) {
     yield recordsOf(rows, metadata);
-    // Safety: large values are written before the source reuses their memory.
-    await metadata.values.drain();
+    if (metadata.values.needsDrain) await metadata.values.drain();
   }
   await metadata.values.sync();
   const records = [...metadataChanges(metadata)].flatMap(([key, value]) =>
@@ -72,7 +71,8 @@ function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows 
     const outline = outlines.get(row);
     if (outline !== undefined) {
       copyBytes(bytes, at, rows.bytes, keyStart, keyEnd);
-      const pointer = values.append(storedKey(key), rows.valueAt(row));
+      // Copy the value, because it is written later and the source reuses its memory.
+      const pointer = values.append(storedKey(key), Buffer.from(rows.valueAt(row)));
       bytes.set(outline, start);
       bytes.set(encodePointer(pointer), start + outline.length);
       at = sealRecord(keySum, bytes, start, start + outline.length + POINTER_BYTES, POINTER);
