@@ -3,6 +3,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { SECTIONS } from './chart.ts';
 import { comparisonTable } from './headlines.ts';
 import { publishedFiles, readTrials, resultsPage, withTable } from './publish.ts';
 import { type Result, type Results, readResults, writeResults } from './results.ts';
@@ -36,9 +37,13 @@ it.each(Object.entries(publishedFiles()).map(([path, text]) => ({ path, text }))
   ({ path, text }) => expect(read(path)).toBe(text),
 );
 
-it('the saved results are of one machine, and the trials of the fleet of one commit', () => {
-  const results = FILES.flatMap((file) => Object.values(saved(file)));
-  expect(new Set(results.map(({ conditions }) => conditions.machine)).size).toBe(1);
+it('the results are of one machine, except faults outside the chart, and the fleet of one commit', () => {
+  const charted = SECTIONS.flatMap(({ lines }) => lines.map(([row]) => row));
+  const faults = rowsNamed(['faults']).map(({ name }) => name);
+  const results = FILES.flatMap((file) => Object.entries(saved(file))).filter(
+    ([name]) => charted.includes(name) || !faults.includes(name),
+  );
+  expect(new Set(results.map(([, { conditions }]) => conditions.machine)).size).toBe(1);
   expect(new Set(readTrials(RESULTS).map(({ about }) => about.split(',')[0])).size).toBe(1);
 });
 
