@@ -9,7 +9,7 @@ import { run, TIMEOUT_MS } from './installation.ts';
 
 it('the embedded example passes, and fails if its watch has no start revision', async () => {
   const project = await installedExample('embedded');
-  expect(await run(['npm', 'test'], project)).toMatch(/ pass 3\b/);
+  expect(await run(['npm', 'test'], project)).toMatch(/ pass 4\b/);
   const code = join(project, 'registry.js');
   await writeFile(code, (await readFile(code, 'utf8')).replace('.startRevision(next)', ''));
   const failure = { code: 1, stdout: expect.stringMatching(/ fail 1\b/) };
