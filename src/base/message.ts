@@ -16,8 +16,16 @@ export class Pieces {
   readonly length: number;
 
   constructor(parts: readonly Uint8Array[]) {
-    this.parts = parts.filter(({ length }) => length > 0);
-    this.length = parts.reduce((sum, { length }) => sum + length, 0);
+    // One pass does both jobs, because a response can have hundreds of thousands of parts.
+    const kept: Uint8Array[] = [];
+    let total = 0;
+    for (const part of parts) {
+      const { length } = part;
+      if (length > 0) kept.push(part);
+      total += length;
+    }
+    this.parts = kept;
+    this.length = total;
   }
 }
 

@@ -6,7 +6,7 @@ import { must } from '../base/assert.ts';
 import { detached } from '../base/copy-pool.ts';
 import type { CallAccount, Held } from '../base/flow/response-memory.ts';
 import { limits } from '../base/limits.ts';
-import { type Message, partsOf } from '../base/message.ts';
+import { type Message, Pieces, partsOf } from '../base/message.ts';
 import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
 
 /**
@@ -14,12 +14,16 @@ import { GRPC_PREFIX_BYTES, type Output } from './output.ts';
  * queuing the two separately.
  */
 const JOINED_BYTES_MAX = 1024;
+/** A message with more parts than this is queued in groups, to keep the event loop turn short. */
+const PIECES_MAX = 1024;
 
 export class SendQueue {
   readonly #account: CallAccount;
-  /** The unsent pieces start at index `#head`. `#sent` bytes of that piece are already sent. */
-  #pieces: (Held | null)[] = [];
+  /** The unsent pieces start at index `#head`. */
+  #pieces: (Held<Message> | null)[] = [];
   #head = 0;
+  /** The index of the first unsent part of that piece, of which `#sent` bytes are already sent. */
+  #part = 0;
   #sent = 0;
   bytes = 0;
 
@@ -32,17 +36,30 @@ export class SendQueue {
     if (hasPrefix) {
       const prefix = Buffer.allocUnsafe(GRPC_PREFIX_BYTES);
       prefix.writeUIntBE(message.length, 0, GRPC_PREFIX_BYTES);
-      if (message.length <= JOINED_BYTES_MAX) return this.#push(Buffer.concat([prefix, ...parts]));
-      this.#push(prefix);
+      if (message.length <= JOINED_BYTES_MAX) {
+        return this.#push(detached(Buffer.concat([prefix, ...parts])));
+      }
+      this.#push(detached(prefix));
     }
-    for (const part of parts) if (part.length > 0) this.#push(part, parts.length > 1);
+    if (parts.length > PIECES_MAX) return this.#pushInGroups(parts);
+    for (const part of parts) {
+      // A long part of a message is queued without a copy, because other calls may be sending the
+      // same bytes, and it keeps no memory alive beyond its own message.
+      const isShared = parts.length > 1 && part.length >= limits.sharedPieceBytesMin;
+      if (part.length > 0) this.#push(isShared ? part : detached(part));
+    }
   }
 
-  #push(piece: Uint8Array, isOneOfMany = false): void {
-    // A long part of a message is queued without a copy, because other calls may be sending the
-    // same bytes, and it keeps no memory alive beyond its own message.
-    const isShared = isOneOfMany && piece.length >= limits.sharedPieceBytesMin;
-    this.#pieces.push(this.#account.hold(isShared ? piece : detached(piece)));
+  /** Queues `parts` without copies. The short ones were encoded in runs, so they pin few slabs. */
+  #pushInGroups(parts: readonly Uint8Array[]): void {
+    const size = Math.ceil(parts.length / PIECES_MAX);
+    for (let from = 0; from < parts.length; from += size) {
+      this.#push(new Pieces(parts.slice(from, from + size)));
+    }
+  }
+
+  #push(piece: Message): void {
+    this.#pieces.push(this.#account.hold(piece));
     this.bytes += piece.length;
   }
 
@@ -51,12 +68,16 @@ export class SendQueue {
     let pos = output.openData(streamId, bytes);
     for (const end = pos + bytes; pos < end; ) {
       const held = must(this.#pieces[this.#head], 'a frame is no longer than the queue');
-      const taken = Math.min(held.piece.length - this.#sent, end - pos);
-      output.fill(pos, held.piece, this.#sent, this.#sent + taken);
+      const parts = partsOf(held.piece);
+      const part = must(parts[this.#part], 'a queued piece has an unsent part');
+      const taken = Math.min(part.length - this.#sent, end - pos);
+      output.fill(pos, part, this.#sent, this.#sent + taken);
       pos += taken;
       this.#sent += taken;
-      if (this.#sent < held.piece.length) break;
+      if (this.#sent < part.length) break;
       this.#sent = 0;
+      if (++this.#part < parts.length) continue;
+      this.#part = 0;
       this.#pieces[this.#head++] = null;
       this.#account.drop(held);
     }

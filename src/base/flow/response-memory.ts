@@ -10,6 +10,7 @@
 import { must } from '../assert.ts';
 import { errors } from '../errors.ts';
 import { limits } from '../limits.ts';
+import { type Message, partsOf } from '../message.ts';
 import type { Clock } from '../ports.ts';
 import { SizeClass } from './size-class.ts';
 
@@ -296,8 +297,8 @@ export interface ResponseTarget {
 }
 
 /** A chunk of a response that the transport has yet to send. */
-export interface Held {
-  readonly piece: Uint8Array;
+export interface Held<Piece extends Message = Uint8Array> {
+  readonly piece: Piece;
   readonly sizeClass: ResponseClass;
 }
 
@@ -321,7 +322,7 @@ export class CallAccount {
   #reserved: { readonly sizeClass: ResponseClass; bytes: number; readonly isTurn: boolean } | null =
     null;
   #waiting: { readonly sizeClass: ResponseClass; readonly wake: () => void } | null = null;
-  #held: Set<Held> | null = null;
+  #held: Set<Held<Message>> | null = null;
   #heldBytes = 0;
   #progressMs = 0;
   #isClosed = false;
@@ -466,7 +467,7 @@ export class CallAccount {
    * Charges an unsent `piece` of a response to this call, until `drop` is called. If that puts the
    * size class far over budget, the connection that holds the most is closed, possibly this one.
    */
-  hold(piece: Uint8Array): Held {
+  hold<Piece extends Message>(piece: Piece): Held<Piece> {
     const sizeClass = this.#admitted ?? this.#memory.classOf(piece.length, this.kind);
     const held = { piece, sizeClass };
     if (this.isClosed) return held;
@@ -480,7 +481,7 @@ export class CallAccount {
   }
 
   /** Frees the memory charged for a piece of the response, once the transport has sent it. */
-  drop(held: Held): void {
+  drop(held: Held<Message>): void {
     if (this.#held?.delete(held) !== true) return;
     this.noteProgress();
     if (this.kind !== 'watch') this.connection.noteResponseSent();
@@ -537,18 +538,21 @@ export class CallAccount {
     return isAskedTogether ? Math.max(this.#progressMs, reading.atMs) : this.#progressMs;
   }
 
-  #count({ piece, sizeClass }: Held, step: 1 | -1): void {
-    let isShared = false;
-    if (piece.length >= limits.sharedPieceBytesMin) {
-      const before = sizeClass.shared.get(piece) ?? 0;
-      if (before + step === 0) sizeClass.shared.delete(piece);
-      else sizeClass.shared.set(piece, before + step);
-      isShared = before > 0 && before + step > 0;
+  #count({ piece, sizeClass }: Held<Message>, step: 1 | -1): void {
+    let bytes = 0;
+    let sharedBytes = 0;
+    for (const part of partsOf(piece)) {
+      const partBytes = step * (part.length + PIECE_OVERHEAD_BYTES);
+      bytes += partBytes;
+      if (part.length < limits.sharedPieceBytesMin) continue;
+      const before = sizeClass.shared.get(part) ?? 0;
+      if (before + step === 0) sizeClass.shared.delete(part);
+      else sizeClass.shared.set(part, before + step);
+      if (before > 0 && before + step > 0) sharedBytes += partBytes;
     }
-    const bytes = step * (piece.length + PIECE_OVERHEAD_BYTES);
     this.#heldBytes += bytes;
     if (this.#heldBytes === 0 || this.#heldBytes === bytes) this.#track();
-    sizeClass.charge(this.connection, bytes, isShared);
+    sizeClass.charge(this.connection, bytes, sharedBytes);
   }
 
   #track(): void {

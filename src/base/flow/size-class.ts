@@ -56,16 +56,16 @@ export class SizeClass<Connection extends Holder> {
   }
 
   /**
-   * Charges `bytes` to the connection and to the class's total. `isShared` skips the total, for
-   * bytes that another call holds too. A negative number frees memory, which may admit waiting
-   * calls.
+   * Charges `bytes` to the connection and to the class's total. The total leaves out the
+   * `sharedBytes` among them, which another call holds too. Negative numbers free memory, which may
+   * admit waiting calls.
    */
-  charge(connection: Connection, bytes: number, isShared = false): void {
+  charge(connection: Connection, bytes: number, sharedBytes = 0): void {
     const used = (this.used.get(connection) ?? 0) + bytes;
     assert(used >= 0, 'a connection frees no more memory than it holds');
     if (used === 0) this.used.delete(connection);
     else this.used.set(connection, used);
-    if (!isShared) this.bytes += bytes;
+    this.bytes += bytes - sharedBytes;
     if (this.bytes < this.bytesMax) this.#largest = 0;
     if (bytes >= 0 || this.waiting.size === 0) return;
     // `#admitNext` moves a served connection to the end of the map, so this loop visits it again.

@@ -5,7 +5,9 @@ import { errors } from '../../base/errors.ts';
 import { keyFromText, type LeaseId } from '../../base/types.ts';
 import { op } from '../../client/kv/txn.ts';
 import { methodOf } from '../../client/rpc.ts';
+import { encodeRangeResponse } from '../../codec/gen/etcdserverpb.ts';
 import { KV } from '../../codec/gen/methods.ts';
+import { encodeInPieces } from '../../codec/wire.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import { LOCAL_CALLER } from './access.ts';
 import type { UnaryMethod } from './rpc.ts';
@@ -197,3 +199,22 @@ it.each([
     ]);
   },
 );
+
+it.each([
+  ['one long value', [5000]],
+  ['a short value after a long one', [5000, 10]],
+  ['many long values', Array(100).fill(5000)],
+  ['many short values', Array(1000).fill(500)],
+])('the statistics of a range with %s have its count', (_, sizes) => {
+  const recorded = recordedLog();
+  const kvs = sizes.map((size) => Buffer.alloc(size, 0x20));
+  const range = { header: null, kvs: kvs as never, more: true, count: 1234 };
+  new RequestStats(recorded.log, 300, () => 5000).answered({
+    method: KV.Range as unknown as UnaryMethod,
+    request: methodOf(KV.Range).encode({ key: 'a' } as never),
+    response: encodeInPieces(encodeRangeResponse, range),
+    ms: 2000,
+    caller: LOCAL_CALLER,
+  });
+  expect(recorded.lines).toMatchObject([{ 'response count': 1234 }]);
+});

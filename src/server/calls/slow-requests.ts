@@ -194,7 +194,7 @@ function appliedSizeText(kind: string, result: Result, header: ResponseHeader): 
     | undefined;
   if (encoder === undefined || result === null) return `size:${headerOnly(header)}`;
   const write = (w: Writer, outcome: unknown): void => encoder(w, outcome, header);
-  return `size:${encode(write, result).length}`;
+  return `size:${encodedLength(write, result)}`;
 }
 
 /** The size of a response that holds only a header, as most auth and lease responses do. */
@@ -289,7 +289,8 @@ function statsOf(
       decode(decoder, request);
       return {
         ...plain,
-        responseCount: numberIn(response, 4),
+        // The count follows the key-value pairs, so it is in the last part.
+        responseCount: numberIn(response && (partsOf(response).at(-1) ?? null), 4),
         content: textFromWire(type, request),
       };
     case 'put':
@@ -316,6 +317,8 @@ function numberIn(response: Message | null, field: number): number {
     const r = pieces.current();
     const tag = r.tag();
     if (tag === field << 3) return r.int64();
+    // Fields are encoded in the order of their numbers.
+    if (tag >>> 3 > field) break;
     pieces.discard(tag);
   }
   return 0;

@@ -37,6 +37,24 @@ atScale('an answer of 500 MB', {}, async (site) => {
   });
 });
 
+// Each value of 4 KiB or more is a separate part of the response, so this size gives the most parts.
+atScale('a response of 100 000 values of 4 KiB', {}, async (site) => {
+  const [keys, valueBytes] = [100_000, 4096];
+  await fill(site, { keys, valueBytes });
+  const prevKv = Buffer.from('1801', 'hex');
+  const calls = [
+    ['read', 'Range', Buffer.alloc(0)],
+    ['deleted with prev_kv', 'DeleteRange', prevKv],
+  ] as const;
+  for (const [what, method, more] of calls) {
+    await measure(site, what, async () => {
+      const { bytes, begin } = await rangeOverGrpc(site, method, more);
+      expect(bytes).toBeGreaterThan(keys * valueBytes);
+      expect(bytes).toBe(5 + begin.readUInt32BE(1));
+    });
+  }
+});
+
 /** How many bytes came, and the first of them. */
 async function rangeOverGrpc(
   { member }: Site,
