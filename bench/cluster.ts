@@ -3,6 +3,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { must } from '../src/base/assert.ts';
 import { keyOf } from '../src/client/kv/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import { Authority } from '../test/support/certificates.ts';
@@ -12,7 +13,7 @@ import { freePort } from '../test/support/ports.ts';
 import type { Program } from '../test/support/program.ts';
 import { Server, serversOf } from '../test/support/server.ts';
 import type { Barrier } from './barrier.ts';
-import { cpuMs, elapsedMs, killedAtExit, peakMib } from './processes.ts';
+import { cpuMs, elapsedMs, killedAtExit, peakMib, until } from './processes.ts';
 import { PROFILE_HOOK, profiled } from './profile.ts';
 import type { Side } from './sides.ts';
 
@@ -111,6 +112,23 @@ export class Member {
   }
 }
 
+/** Waits for a leader, because members that start on a busy machine may hold another election. */
+export async function leaderAmong<T>(
+  members: readonly T[],
+  isLeader: (member: T) => Promise<boolean>,
+): Promise<T> {
+  let leader: T | undefined;
+  await until('the cluster has a leader', async () => {
+    for (const member of members) {
+      if (!(await isLeader(member))) continue;
+      leader = member;
+      return true;
+    }
+    return false;
+  });
+  return must(leader, 'a member leads');
+}
+
 export class Cluster {
   readonly directory: string;
   readonly members: Member[] = [];
@@ -182,9 +200,8 @@ export class Cluster {
     return member;
   }
 
-  async leader(): Promise<Member> {
-    for (const member of this.members) if (await member.isLeader()) return member;
-    throw new Error('the cluster has no leader');
+  leader(): Promise<Member> {
+    return leaderAmong(this.members, (member) => member.isLeader());
   }
 
   /** The CPU time of all members since their start. */

@@ -7,6 +7,7 @@ import { Authority, type KeyPair } from '../../test/support/certificates.ts';
 import { freeAddresses } from '../../test/support/member-flags.ts';
 import { type Server, serversOf } from '../../test/support/server.ts';
 import { SHIPPED_SETTINGS } from '../../test/support/shipped.ts';
+import { leaderAmong } from '../cluster.ts';
 import { inParallel, killedAtExit, until } from '../processes.ts';
 import type { Side } from '../sides.ts';
 import { Client } from './client.ts';
@@ -121,12 +122,11 @@ export class Members {
     await leader.call('auth/enable');
   }
 
-  async leader(token: string): Promise<Member> {
-    for (const member of this.all) {
+  leader(token: string): Promise<Member> {
+    return leaderAmong(this.all, async (member) => {
       const { header, leader } = await member.call('maintenance/status', {}, token);
-      if (header.member_id === leader) return member;
-    }
-    throw new Error('the cluster has no leader');
+      return header.member_id === leader;
+    });
   }
 
   async remove(): Promise<void> {
