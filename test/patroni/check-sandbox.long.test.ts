@@ -13,6 +13,11 @@ vi.setConfig({ maxConcurrency: 3 });
 
 const PG = 'bootstrap.dcs.postgresql';
 const SYNC = { 'bootstrap.dcs.synchronous_mode': true };
+/**
+ * A standby's machine may host etcd's leader. Patroni gives each of three members a third of
+ * `retry_timeout`, and the primary can step down if that is shorter than etcd's election.
+ */
+const OUTLASTS_ELECTION = { 'bootstrap.dcs.retry_timeout': 9 };
 /** Debian's, at which Debian's Patroni can log in. */
 const OLDER_ETCD = '--etcd=/usr/bin/etcd';
 const OPEN = 'host all,replication all all md5';
@@ -109,6 +114,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
 
   it('the standby-loss scenario fails if PostgreSQL keeps too little WAL for the standbys to rejoin', async (test) => {
     const both = {
+      ...OUTLASTS_ELECTION,
       'etcd3.hosts': `${A},${B},10.0.0.3`,
       [PG]: { use_slots: false, parameters: { wal_keep_size: '32MB' } },
     };
@@ -129,7 +135,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
   ] as const)(
     'standby-loss says whether the lab kept a member alive, with etcd %s',
     async ([, hosts, isSpared], test) => {
-      const [file] = filesWith({ both: { 'etcd3.hosts': hosts } });
+      const [file] = filesWith({ both: { ...OUTLASTS_ELECTION, 'etcd3.hosts': hosts } });
       const flags = ['--sandbox', '--only=standby-loss', '--wal=0', '--accept=addresses'];
       const run = startCheck(JSON.stringify(file), flags, test.onTestFinished);
       await run.expectExit(0);
