@@ -1,5 +1,7 @@
 // Scheduled backups of a real process: SIGKILL, a damaged backend and full file systems. The last
 // need root, for a mount namespace that ends with the member.
+// The backup process has a low priority, so other suites would leave it almost no CPU time.
+/** @module-tag ci-alone */
 import { spawnSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
