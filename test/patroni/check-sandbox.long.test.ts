@@ -142,8 +142,22 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       const { output } = run.program;
       expect(output).toMatch(isSpared ? /^CONDITIONAL +standby-loss/m : /^PASS +standby-loss/m);
       expect(/quorum.*\[etcd-spared\]/.test(output), output).toBe(isSpared);
+      expect(output).not.toContain('[etcd-election]');
     },
   );
+
+  it("standby-loss fails --fail-conditional if retry_timeout is too short for etcd's election", async (test) => {
+    const both = { 'etcd3.hosts': `${A},${B},witness`, 'bootstrap.dcs.retry_timeout': 4 };
+    const flags = ['--wal=0', '--fail-conditional'];
+    const { failures, output } = await check(test, { both }, 'standby-loss', 1, ...flags);
+    // In a few runs, the election does demote the primary.
+    const observed = expect.stringMatching(
+      /retry_timeout 4.*at least 5|no writes until the repair/,
+    );
+    expect(failures[0]?.checks, output).toContainEqual(
+      expect.objectContaining({ text: 'writes-resume', status: 'failed', observed }),
+    );
+  });
 
   it('failsafe_mode fails if neither the files nor --env give the REST API an address', async (test) => {
     const both = { 'restapi.connect_address': null };

@@ -31,6 +31,7 @@ import { type Result, statusOf } from '../../scenario/result.ts';
 import type { Session } from '../../session.ts';
 import { onlyIf } from '../files/reading.ts';
 import { Consumer } from './consumer.ts';
+import { electionConditions } from './election.ts';
 import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
 import { type Failure, withQuorumLoss } from './failures.ts';
 import { checksOf, type Demands, wasReplaced } from './findings.ts';
@@ -174,6 +175,7 @@ export async function runTrial(
     }
     const gone = session.faults.active.flatMap(({ targets }) => targets);
     failure = withQuorumLoss(failure, gone, lab);
+    demands.readings = [...demands.readings, ...electionConditions(failure, gone, lab, settings)];
     if (hasSparedMember(session)) {
       const description = `${failure.description} The lab keeps etcd's quorum alive on their machines.`;
       failure = { ...failure, description };
