@@ -11,19 +11,20 @@ import { errorMessage } from '../../base/errors.ts';
 import type { Call, Command } from '../../cli/commands/command.ts';
 import { parseDuration } from '../../go-forms/duration.ts';
 import { describeCommands } from '../config/commands.ts';
-import { checkOptions, flag, LAB_FLAGS, namesOf, optionsOf } from '../config/options.ts';
+import { checkOptions, flag, LAB_FLAGS, optionsOf } from '../config/options.ts';
 import { linesOn } from '../config/user-config.ts';
 import { taughtNameOf } from '../faults/names.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from '../scenario/reporting.ts';
 import { type Check, EXIT_CODES, junitOf } from '../scenario/result.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { checkName } from '../scenario/source.ts';
-import { type ClusterFiles, hbaOf, readCluster } from './files/cluster-files.ts';
+import { type ClusterFiles, readCluster } from './files/cluster-files.ts';
 import { misplacedIn } from './files/misplaced.ts';
 import { bearsOn, type Reading } from './files/reading.ts';
 import { readSupplements } from './files/supplements.ts';
 import { BUFFERS_BYTES, failuresFor, jobsFor, labsThatFit, planned, type Subject } from './plan.ts';
 import { type Advice, curedBy, planAdvice } from './report/advice.ts';
+import { gapsOf, HOW_TO_RUN_COMMANDS, limitsOf } from './report/not-tested.ts';
 import { pageOf } from './report/page.ts';
 import {
   listOf,
@@ -39,14 +40,11 @@ import type { Warning } from './trials/evidence.ts';
 import type { Failure } from './trials/failures.ts';
 import { Runner } from './trials/runner.ts';
 import type { Trial } from './trials/trial.ts';
-import { MB, walBytesOf } from './trials/wal.ts';
+import { walBytesOf } from './trials/wal.ts';
 
 /** Several labs share a core, because a lab mostly waits for Patroni's timeouts. */
 const LABS_PER_CORE = 3;
 const LABS_MAX = 12;
-
-const HOW_TO_RUN_COMMANDS =
-  '"--sandbox --allow-commands" runs your commands confined. Without --sandbox, they can overwrite your real WAL archive.';
 
 const FLAGS = [
   ...LAB_FLAGS.filter(({ name }) => !/^(config|sync|failsafe|spread-ports|members)$/.test(name)),
@@ -107,6 +105,7 @@ interface Progress {
   readonly failures: Trial[];
   readonly advice: Advice[];
   readonly notTested: string[];
+  readonly limits: string[];
 }
 
 async function checkAndReport(call: Call): Promise<Report['status']> {
@@ -121,6 +120,7 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
     failures: [],
     advice: [],
     notTested: [],
+    limits: [],
     sandbox: null,
     warnings: [],
     unread: [],
@@ -146,6 +146,7 @@ async function checkAndReport(call: Call): Promise<Report['status']> {
       durationMs: Math.round(performance.now() - startMs),
       lab: failures.find(({ lab }) => lab !== null)?.lab ?? null,
       ...progress,
+      failsConditional: call.isSet('fail-conditional'),
       advice: advice.map((one) => ({ recommendedFor: curedBy(one), ...one })),
     };
     const why = error ?? (failures.length === 0 ? 'no failure was run' : null);
@@ -188,7 +189,8 @@ async function check(call: Call, base: string, into: Progress, signal: AbortSign
   call.out(`${mode.text}\n`);
   const chosen = failuresFor(subject).filter(({ name }) => only.includes(name));
   const skipped = names.filter((name) => !only.includes(name));
-  into.notTested.push(...notTested(subject, skipped));
+  into.limits.push(...limitsOf(subject));
+  into.notTested.push(...gapsOf(subject, skipped), ...into.limits);
   for (const [name, node] of cluster.names) into.nodes[node] = name;
 
   read(call, subject, chosen, into);
@@ -316,33 +318,4 @@ function optionsFor(call: Call, cluster: ClusterFiles): Options {
   }
   checkOptions(options);
   return options;
-}
-
-function* notTested(subject: Subject, skipped: readonly string[]): Generator<string> {
-  const { options, cluster, walBytes } = subject;
-  const { nodes, members, sites } = namesOf(planned(subject).options);
-  if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
-  yield `A cluster of another size: the lab had ${nodes.length} nodes and ${members.length === 1 ? 'one etcd member' : `${members.length} etcd members`}.`;
-  if (!cluster.isPerNode) yield 'Differences between your nodes. Give the file of each node.';
-  if (!cluster.sources.some(({ isDynamic }) => isDynamic)) {
-    yield 'The live settings of your cluster. Add the output of "patronictl show-config" as a file.';
-  }
-  yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls, DNS and the logins of applications.';
-  if (cluster.nodes.some((file) => file.hba && hbaOf(file) !== file.hba)) {
-    yield 'The file of --pg-hba, since Patroni overwrites it with postgresql.pg_hba.';
-  }
-  if (subject.host === undefined && cluster.adaptedPaths.length > 0) {
-    yield `Your values of ${cluster.adaptedPaths.join(', ')}.`;
-  }
-  yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
-  yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
-  yield walBytes === 0
-    ? 'A rejoin after much WAL (--wal).'
-    : `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition and standby-loss.`;
-  yield 'Other pairs of failures, and other moments of a failure: each ran once.';
-  if (sites.size === 0) yield 'The loss of a site or of one etcd member among several (--sites).';
-  if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
-  if (!options.allowCommands)
-    yield `Callbacks, fencing scripts and archives. ${HOW_TO_RUN_COMMANDS}`;
-  else yield 'What a callback does once it has started: Patroni ignores its exit code.';
 }

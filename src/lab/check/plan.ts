@@ -6,6 +6,7 @@ import type { Host } from '../sandbox/host.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { type ClusterFiles, parameterOf } from './files/cluster-files.ts';
 import { readingsOf } from './files/reading.ts';
+import { watchdogConditions } from './files/watchdog.ts';
 import { layoutOf } from './sandboxed/machines.ts';
 import { type Failure, failuresOf } from './trials/failures.ts';
 import type { Demands } from './trials/findings.ts';
@@ -37,7 +38,10 @@ export function planned({ cluster, options: given, host, addsNode }: Subject) {
   const options: Options = blueprint
     ? { ...given, members: blueprint.layout.etcd.members.length }
     : { members: given.sites ? 3 : 1, ...given, ...cluster.optionsFor(given.nodes ?? 3) };
-  const readings = blueprint?.layout.readings ?? readingsOf(cluster, given.allowCommands);
+  const readings = [
+    ...(blueprint?.layout.readings ?? readingsOf(cluster, given.allowCommands)),
+    ...watchdogConditions(cluster, blueprint !== undefined && Number(options.members) >= 3),
+  ];
   return { options, blueprint, readings };
 }
 

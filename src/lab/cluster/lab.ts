@@ -1,6 +1,7 @@
 /** The types of a running Patroni lab, and helpers that wait for conditions in it. */
 
 import { setTimeout } from 'node:timers/promises';
+import type { Fault } from '../../base/fault.ts';
 import { CommandError, Exit } from '../../cli/commands/command.ts';
 import { withoutSecrets } from '../config/commands.ts';
 import { type Directory, labError } from '../config/directory.ts';
@@ -38,6 +39,9 @@ export interface Excuse {
   readonly affects: Readonly<Record<string, readonly string[]>>;
 }
 
+/** Whether a fault affects the traffic from a node to a node or member. */
+export type IsHit = (from: string, to: string) => boolean;
+
 /** The extra operations of a sandboxed lab, in which each node has a machine of its own. */
 export interface Sandbox {
   /** The path of Patroni's file on each machine. */
@@ -48,6 +52,8 @@ export interface Sandbox {
    * PID to descriptor 3, for `Processes.start`.
    */
   commandOn(node: string, command: readonly string[], tellsPid?: boolean): CommandLine;
+  /** Makes the kernel drop these packets before they reach a proxy. */
+  drop(isHit: IsHit): Fault;
   /** The members that fail with the node's machine. */
   membersOn(node: string): readonly string[];
   /** The client URLs that a member advertises. */

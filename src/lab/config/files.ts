@@ -208,6 +208,8 @@ postgresql:
   parameters:
     # Usually /run/postgresql. The lab only uses TCP.
     unix_socket_directories: ''
+    # The lab reads PostgreSQL's log in English.
+    lc_messages: C
 
 # In production, a watchdog resets a primary whose Patroni hangs. The lab never opens a real one.
 # It emulates one for "driver: testing" with a device inside its directory.

@@ -24,6 +24,7 @@ type Row = readonly [
 ];
 
 export const COMMAND = 'it may be a command, and those run only with --allow-commands';
+export const IN_ENGLISH = "the lab reads PostgreSQL's log in English";
 export const UNKNOWN = 'misspelt, misplaced, or not known to be safe';
 
 const OWN: Change = ['replaced', 'the lab has its own names, addresses, paths and credentials'];
@@ -31,6 +32,7 @@ const OUTSIDE: Change = ['left out', 'addresses, paths and credentials outside t
 const PLAIN: Change = ['left out', 'the lab serves REST on loopback, without TLS or passwords'];
 const FILE: Change = ['left out', 'it names a file or database that the sandbox lacks'];
 const LOG: Change = ['left out', 'the lab keeps the log'];
+const ENGLISH: Change = ['replaced', IN_ENGLISH];
 const ETCD: Change = ['replaced', "the lab's DCS is etcd"];
 const ALONE: Change = ['left out', 'it needs other clusters'];
 const PROGRAM: Change = ['left out', COMMAND];
@@ -84,7 +86,7 @@ const TABLE: readonly Row[] = [
   [PARAMETER, 'search_path', 'keep', 'keep'],
   [PARAMETER, 'ssl ssl_.* krb_.* .*[_.](hosts?|conninfo|hostname|address|url|uri|endpoint|dsn|file|filename|dir|directory|path)', OUTSIDE, 'keep'],
   [PARAMETER, 'log_destination logging_collector', LOG, [LOG, null]],
-  [PARAMETER, 'lc_messages', 'keep', [LOG, null]],
+  [PARAMETER, 'lc_messages', ENGLISH, [ENGLISH, null]],
   [PARAMETER, 'synchron.*', 'keep', 'keep', FENCING],
   [PARAMETER, 'fsync full_page_writes', 'keep', 'keep', ['durability']],
   [PARAMETER, 'shared_buffers', 'keep', 'keep', ['availability']],

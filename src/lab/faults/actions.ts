@@ -17,7 +17,15 @@ import { labError } from '../config/directory.ts';
 import type { Names } from '../config/sites.ts';
 import { crash, crashPostgres, hangPostgres, loseSite } from './crashes.ts';
 import { backUp, restore, wipe } from './dcs-data.ts';
-import { blackHole, cut, cutMember, fillQuotaFault, latency, loseQuorum } from './dcs-faults.ts';
+import {
+  blackHole,
+  cut,
+  cutMember,
+  fillQuotaFault,
+  hangDcs,
+  latency,
+  loseQuorum,
+} from './dcs-faults.ts';
 import type { Context, Injected } from './faults.ts';
 import { taughtNameOf } from './names.ts';
 import { cutSite, isolate, siteLatency } from './network.ts';
@@ -152,6 +160,7 @@ const ENTRIES: readonly Entry[] = [
     after: 'watch',
     inject: loseQuorum,
   },
+  { use: 'dcs-hang', short: 'Stop all etcd members with SIGSTOP', after: 'watch', inject: hangDcs },
   {
     use: 'latency <time> [node]',
     short: 'Delay round trips to etcd (default: of all nodes)',

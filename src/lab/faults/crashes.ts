@@ -149,17 +149,27 @@ export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): P
   // The reset bypasses the queue of faults. Isolate the node first, so that no more WAL leaves it.
   const silence = lab.links.peers.isolate(node);
   const targets = machineOf(lab, node);
+  // In a sandbox, the machine stays silent until it has booted.
+  const off = lab.sandbox && partition(lab, targets);
   const stops = targets.map((name) => stopProgram(lab, name, 'SIGKILL'));
   const killed = Promise.all(stops).finally(() => silence.clear());
   const injected: Injected = {
     text: `the watchdog has reset ${node}`,
     targets,
-    undo: () => startIfDown(lab, targets.slice(1)).then(() => reboot(lab, [node])),
-    isOver: () => lab.processes.has(node),
+    async undo() {
+      off?.undo();
+      await startIfDown(lab, targets.slice(1));
+      await reboot(lab, [node]);
+    },
+    isOver() {
+      if (lab.processes.has(node)) off?.undo();
+      return lab.processes.has(node);
+    },
   };
   const injecting = faults.inject(WATCHDOG_RESET, () => killed.then(() => injected));
   const [span] = await Promise.all([injecting, killed]);
   await sleep(lab, rebootMs);
+  off?.undo();
   // A machine that hosts an etcd member does not wait for etcd, since that member is down too.
   const host = targets.length > 1 ? undefined : lab.links.firstHostOf(node);
   const obstacle = () =>

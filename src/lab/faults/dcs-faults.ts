@@ -1,5 +1,6 @@
 /** The faults that break etcd for Patroni. */
 
+import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
 import { type Lab, until, waitingFor } from '../cluster/lab.ts';
 import type { DcsLink } from '../cluster/links.ts';
@@ -12,6 +13,13 @@ import type { Context, Injected } from './faults.ts';
 /** If etcd does not respond on loopback within this time, a fault counts as blocking the link. */
 export const HELD_MS = 300;
 const EFFECT_MS_MAX = 60_000;
+
+async function checkSilent(lab: Lab, hosts: readonly string[], ms: number): Promise<void> {
+  const results = await Promise.all(
+    hosts.map((host) => clusterVersionAt(lab, host, ms).then(Boolean, () => false)),
+  );
+  if (results.includes(true)) throw labError('the fault had no effect: etcd still responds');
+}
 
 /**
  * Injects a fault on the nodes' links to etcd. The returned `check` throws if etcd still responds
@@ -30,14 +38,10 @@ export function onLinks(
   const faults = nodes.flatMap((node) =>
     lab.links.dcsLinksOf(node).map((link) => ({ host: link.host, fault: inject(link, node) })),
   );
-  const responds = (host: string): Promise<boolean> =>
-    clusterVersionAt(lab, host, heldMs).then(Boolean, () => false);
+  const hosts = faults.flatMap(({ host, fault }) => (fault ? host : []));
   return {
     targets: nodes,
-    async check() {
-      const results = await Promise.all(faults.map(({ host, fault }) => fault && responds(host)));
-      if (results.includes(true)) throw labError('the fault had no effect: etcd still responds');
-    },
+    check: () => checkSilent(lab, hosts, heldMs),
     undo() {
       for (const { fault } of faults) fault?.clear();
     },
@@ -58,7 +62,36 @@ export function cut({ lab }: Context, name: string): Injected {
 export function blackHole({ lab }: Context, name: string): Injected {
   const nodes = nodesOf(lab, name);
   const text = `traffic between ${nodes.join(', ')} and etcd is dropped`;
-  return { text, ...onLinks(lab, nodes, ({ proxy }) => proxy.blackHole()) };
+  const held = onLinks(lab, nodes, ({ proxy }) => proxy.blackHole());
+  const dropped = lab.sandbox?.drop((from, to) => nodes.includes(from) && lab.members.includes(to));
+  return {
+    ...held,
+    text,
+    undo() {
+      dropped?.clear();
+      held.undo();
+    },
+  };
+}
+
+export function hangDcs({ lab }: Context): Injected {
+  const { members, processes } = lab;
+  const running = members.filter((name) => processes.isActive(name));
+  if (running.length === 0) throw labError('no etcd member is running');
+  const resumes = running.map((name) => {
+    const pid = must(processes.pidOf(name), 'it is running');
+    // The process group is frozen too, since `--etcd` can name a script that starts the member.
+    return processes.adopt(name, [pid, -pid], true);
+  });
+  const hosts = running.map((name) => new URL(endpointOf(lab, name)).host);
+  return {
+    text: `etcd hangs (froze ${running.join(', ')})`,
+    targets: running,
+    check: () => checkSilent(lab, hosts, HELD_MS),
+    undo() {
+      for (const resume of resumes) resume();
+    },
+  };
 }
 
 export function latency({ lab }: Context, duration: string, ms: number, name: string): Injected {

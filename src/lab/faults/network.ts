@@ -27,12 +27,14 @@ function onNetwork(lab: Lab, rule: Rule, inject: (link: DcsLink) => Fault, heldM
     isHit(node, lab.members.find((one) => leadsTo(lab, link, one)) ?? '') ? inject(link) : null;
   const dcs = onLinks(lab, nodes, injectIfHit, heldMs);
   const fault = lab.links.peers.add(rule);
+  const dropped = rule.isHeld ? lab.sandbox?.drop(isHit) : undefined;
   return {
     async check(): Promise<void> {
       await dcs.check();
       await checkStreams(lab, rule);
     },
     undo(): void {
+      dropped?.clear();
       dcs.undo();
       fault.clear();
     },

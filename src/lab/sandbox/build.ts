@@ -27,7 +27,7 @@ import {
   portOfMember,
   textOf,
 } from './layout.ts';
-import { accessTo, createNetwork, inNetworkOf, openProxies } from './network.ts';
+import { accessTo, createNetwork, dropperOf, inNetworkOf, openProxies } from './network.ts';
 import { archivesOf, CONFIG_FILE, dataDirIn, ENV_FILE, UID, writeNodeFiles } from './node-files.ts';
 import { Breach, problemsOf, verifyLab } from './verify.ts';
 
@@ -86,6 +86,7 @@ export async function buildSandbox(
       'sh',
       ...command,
     ],
+    drop: dropperOf(host, layout),
     membersOn: (node) => byNode.get(node)?.members ?? [],
     urlsOf: (member) => layout.etcd.members.find(({ name }) => name === member)?.urls ?? [],
     async open(lab) {

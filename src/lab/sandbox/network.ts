@@ -2,14 +2,15 @@
  * The network of a sandbox. Each node has a namespace with its own addresses and one link to the
  * lab's namespace, which has every address too. A connection to another machine therefore reaches a
  * proxy of the lab, which forwards it from the caller's address. So servers see their real clients,
- * and the lab's faults work as they do on loopback.
+ * and the lab's faults work as they do on loopback. A partition also drops packets.
  */
 
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { type Lab, quiet, until } from '../cluster/lab.ts';
+import { FaultSet } from '../../base/fault.ts';
+import { type IsHit, type Lab, quiet, type Sandbox, until } from '../cluster/lab.ts';
 import { TOOL_MS_MAX } from '../cluster/programs.ts';
 import { valueAt } from '../config/directory.ts';
 import type { Host } from './host.ts';
@@ -38,15 +39,17 @@ export const inNetworkOf = ({ tools }: Host, node: string): [string, string] => 
   `--net=/run/netns/${node}`,
 ];
 
+function ip(host: Host, before: readonly string[], lines: readonly string[]): void {
+  const [program = '', ...args] = [...before, host.tools.ip, '-batch', '-'];
+  const input = `${[...new Set(lines)].join('\n')}\n`;
+  execFileSync(program, args, { input, stdio: 'pipe', timeout: TOOL_MS_MAX });
+}
+
 export function createNetwork(host: Host, { machines, etcd }: Layout): void {
-  const ip = (before: readonly string[], lines: readonly string[]): void => {
-    const [program = '', ...args] = [...before, host.tools.ip, '-batch', '-'];
-    const input = `${[...new Set(lines)].join('\n')}\n`;
-    execFileSync(program, args, { input, stdio: 'pipe', timeout: TOOL_MS_MAX });
-  };
   const ofEtcd = etcd.entrances.flatMap((one) => (isLocal(one) ? [] : one.host));
   const all = [LAB_ADDRESS, ...machines.flatMap(({ addresses }) => addresses), ...ofEtcd];
   ip(
+    host,
     [],
     [
       // Packets from one node to another are delivered locally, to the lab's proxies. Only packets
@@ -69,13 +72,48 @@ export function createNetwork(host: Host, { machines, etcd }: Layout): void {
       machines.some((other) => other.restapi.published.host === to && other.addresses[0] !== to)
         ? restapi.published.host
         : addresses[0];
-    ip(inNetworkOf(host, node), [
+    ip(host, inNetworkOf(host, node), [
       'link set lo up',
       'link set eth0 arp off up',
       ...addresses.map((address) => `addr add ${address}/24 dev eth0 noprefixroute`),
       ...all.map((to) => `route add ${to}/32 dev eth0 src ${sourceFor(to)}`),
     ]);
   }
+}
+
+/** Returns the addresses outside the nodes' loopback at which they reach each member. */
+function entrancesOf({ members, entrances }: Layout['etcd']) {
+  const ofLab = members.map(({ name }) => ({ member: name, ...atLab(name) }));
+  return [...ofLab, ...entrances.filter((one) => !isLocal(one))];
+}
+
+/**
+ * Returns a function that drops packets with routing rules. A proxy cannot imitate that, because its
+ * kernel still accepts connections, and Patroni waits twice as long for a response as for a connect.
+ */
+export function dropperOf(host: Host, { machines, etcd }: Layout): Sandbox['drop'] {
+  // The two kinds of rule differ in priority, or deleting one by address could delete one by port.
+  const targets = [
+    ...entrancesOf(etcd).map((one) => {
+      return { name: one.member, match: `pref 0 to ${one.host} ipproto tcp dport ${one.port}` };
+    }),
+    ...machines.flatMap(({ node, addresses }) =>
+      addresses.map((address) => ({ name: node, match: `pref 1 to ${address}` })),
+    ),
+  ];
+  let rules: string[] = [];
+  const drops = new FaultSet<IsHit>(() => {
+    const before = rules;
+    rules = machines.flatMap(({ node }) =>
+      targets
+        .filter(({ name }) => drops.has((isHit) => isHit(node, name)))
+        .map(({ match }) => `${match} iif ${node} blackhole`),
+    );
+    const added = rules.filter((rule) => !before.includes(rule)).map((rule) => `rule add ${rule}`);
+    const ended = before.filter((rule) => !rules.includes(rule)).map((rule) => `rule del ${rule}`);
+    ip(host, [], [...added, ...ended]);
+  });
+  return (isHit) => drops.add(isHit);
 }
 
 /** Returns the address at which the lab's clients reach `service` on `machine`. */
@@ -92,8 +130,7 @@ export async function openProxies(lab: Lab, host: Host, { machines, etcd }: Layo
   // Patroni sets the keepalives of its connections to etcd so that they fail after ttl.
   const silentMsMax =
     1000 * Math.max(Number(valueAt(machines[0]?.settings, 'bootstrap.dcs.ttl')) || 30, 20);
-  const ofLab = lab.members.map((member) => ({ member, ...atLab(member) }));
-  for (const entrance of [...ofLab, ...etcd.entrances.filter((one) => !isLocal(one))]) {
+  for (const entrance of entrancesOf(etcd)) {
     await peers.intercept(entrance.member, entrance, (address) => {
       const from = nodeAt(address);
       const link = lab.links.dcsLinksOf(from)[lab.members.indexOf(entrance.member)];

@@ -8,7 +8,7 @@ import { isIP } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn, watchdogModeOf } from '../../config/features.ts';
-import type { Failure } from '../trials/failures.ts';
+import { type Failure, isNodeHang, OUTAGES } from '../trials/failures.ts';
 import {
   type Admission,
   admits,
@@ -48,7 +48,8 @@ type Named = Pick<Failure, 'name' | 'course'>;
 const KINDS: Readonly<Record<string, (failure: Named) => boolean>> = {
   any: () => true,
   failover: ({ name, course }) => course === 'failover' || name === 'standby-then-primary',
-  hang: ({ name }) => name.endsWith('-hang'),
+  hang: ({ name }) => isNodeHang(name),
+  'dcs-outage': ({ name }) => OUTAGES.includes(name),
   'power-cut': ({ name }) => /^(node-crash|standby-then-primary|site-loss)/.test(name),
 };
 

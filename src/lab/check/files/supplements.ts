@@ -52,6 +52,10 @@ function pathOf(variable: string): string | undefined {
   return pattern && name.replace(pattern, path);
 }
 
+/** Returns the variable that sets `path`, for the settings that name a node, an address or a user. */
+export const variableOf = (path: string): string =>
+  `PATRONI_${path.replace('postgresql.authentication.', '').replaceAll('.', '_').toUpperCase()}`;
+
 function parsed(path: string, text: string): unknown {
   if (/\.(hosts|allowlist)$/.test(path)) return text.replace(/^\[|\]$/g, '').match(/[^\s'",]+/g);
   if (/\.(insecure|use_proxies|allowlist_include_members)$/.test(path)) return isOn(text);

@@ -14,6 +14,7 @@ import { must } from '../../../base/assert.ts';
 import type { Settings } from '../../config/options.ts';
 import { verdictOf } from '../../observe/verdict.ts';
 import type { Options } from '../../scenario/scenario.ts';
+import { OUTAGES } from '../trials/failures.ts';
 import type { Observation } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { curedBy, planAdvice } from './advice.ts';
@@ -44,16 +45,50 @@ it('the check recommends a change only after a rerun with it passes and its side
 it('the check combines all fixes into one configuration change, and reruns every failure scenario with it', () => {
   const trials = [trialOf('partition', SPLIT), trialOf('dcs-outage', STEADY, { resumes: false })];
   const { advice, jobs } = plan(trials, {}, {}, false);
-  expect(jobs).toHaveLength(10);
+  expect(jobs).toHaveLength(12);
   expect(new Set(jobs.map(({ options }) => options)).size).toBe(1);
   expect(advice.reruns.map(({ name }) => name)).toEqual(['partition', 'dcs-outage']);
   expect(advice.command).toBe(
-    'patronictl edit-config --set synchronous_mode=true --set failsafe_mode=true',
+    'patronictl edit-config --set synchronous_mode=true --set failsafe_mode=true --set ttl=47',
   );
   expect(advice.parts[1]).toMatchObject({
     change: 'watchdog.mode: required',
     otherwise: expect.stringContaining('no primary at all'),
   });
+});
+
+const WATCHDOG = { watchdog: { mode: 'required' } };
+const GUARDED = { ...WATCHDOG, bootstrap: { dcs: { failsafe_mode: true } } };
+const FAILSAFE = { ...SETTINGS, failsafe_mode: true };
+
+it.each([
+  ['dcs-outage', {}, SETTINGS, ['failsafe_mode: true']],
+  ['dcs-outage', WATCHDOG, SETTINGS, ['failsafe_mode: true', 'ttl: 47']],
+  ['dcs-hang', GUARDED, FAILSAFE, ['ttl: 47']],
+  ['dcs-cut', GUARDED, FAILSAFE, ['ttl: 47']],
+])(
+  'if %s stops writes with the file %j, the change is tested against all three outages',
+  (name, file, settings, changes) => {
+    const { advice, jobs } = plan([trialOf(name, FAILOVER, { resumes: false, settings })], file);
+    expect(advice.parts.map(({ change }) => change)).toEqual(changes);
+    expect(jobs.map(({ failure }) => failure.name)).toEqual(expect.arrayContaining(OUTAGES));
+    expect(jobs[0]?.demands.readings.map(({ id }) => id)).not.toContain('watchdog-timeout');
+  },
+);
+
+it('the check raises ttl along with a watchdog that it proposes in failsafe mode', () => {
+  const trial = trialOf('patroni-hang', SPLIT, { settings: { ...FAILSAFE, ttl: 25 } });
+  const file = { bootstrap: { dcs: { failsafe_mode: true, ttl: 25 } } };
+  expect(plan([trial], file).advice.parts.map(({ change }) => change)).toEqual([
+    'synchronous_mode: true',
+    'watchdog.mode: required',
+    'ttl: 47',
+  ]);
+});
+
+it('the check proposes no longer ttl if no outage of etcd has stopped writes', () => {
+  const trials = [trialOf('dcs-hang', STEADY, { settings: FAILSAFE })];
+  expect(planAdvice(trials, subjectOf(GUARDED, {}))).toBe(null);
 });
 
 it('the check proposes no watchdog for Kubernetes', () => {
@@ -109,6 +144,14 @@ it('the check proposes a larger wal_keep_size if a node cannot rejoin after heav
   expect(plan([trial]).advice.parts).toMatchObject([{ change: 'wal_keep_size: 2048MB' }]);
 });
 
+it('the check proposes a larger wal_keep_size if a rejoin depended on a watchdog reset', () => {
+  const record = recordOf(FAILOVER);
+  record.faults.push({ action: 'watchdog', text: '', targets: ['pg1'], fromMs: 0, toMs: 1 });
+  const demands = { ...DEMANDS, walBytes: 2 ** 28 };
+  const { parts } = plan([trialOf('partition', FAILOVER, { record, demands })]).advice;
+  expect(parts).toMatchObject([{ change: 'wal_keep_size: 2048MB' }]);
+});
+
 it('the check does not propose to delete the data of a node that cannot be rewound', () => {
   const evidence = { ...NO_EVIDENCE, rewindError: 'pg_rewind: error: permission denied' };
   expect(planAdvice([withoutRejoin({ evidence })], subjectOf({}, {}))).toBe(null);
@@ -152,7 +195,8 @@ it('the check recommends a change even if it leaves an existing split brain in a
   const trials = [trialOf('dcs-outage', FAILOVER, { resumes: false }), trialOf('partition', SPLIT)];
   const { advice, jobs } = plan(trials);
   for (const { failure, onResult } of jobs) {
-    onResult(trialOf(failure.name, failure.name === 'partition' ? SPLIT : STEADY));
+    const healthy = failure.course === 'failover' ? FAILOVER : STEADY;
+    onResult(trialOf(failure.name, failure.name === 'partition' ? SPLIT : healthy));
   }
   expect(curedBy(advice)).toEqual(['dcs-outage']);
 });

@@ -9,7 +9,7 @@ import { type ClusterFiles, DCS } from '../files/cluster-files.ts';
 import { failuresFor, jobsFor, planned, type Subject } from '../plan.ts';
 import type { Job } from '../trials/runner.ts';
 import type { Trial } from '../trials/trial.ts';
-import { type Remedy, remediesFor, type Terms } from './remedies.ts';
+import { type Remedy, remediesFor, settingsOf, type Terms, withWatchdogTtl } from './remedies.ts';
 
 export interface Advice {
   readonly diff: string;
@@ -81,9 +81,10 @@ export function planAdvice(
   const file = cluster.merged;
   const names = namesOf(planned(subject).options);
   const all = trials.flatMap((trial) => [...remediesFor(trial, file, names)]);
-  const remedies = [...new Map(all.map((remedy) => [describe(remedy), remedy])).values()];
+  const distinct = [...new Map(all.map((remedy) => [describe(remedy), remedy])).values()];
+  const remedies = withWatchdogTtl(distinct, trials, cluster);
   if (remedies.length === 0) return null;
-  const set: Settings = Object.assign({}, ...remedies.map((remedy) => remedy.set));
+  const set = settingsOf(remedies);
   const addsNode = remedies.some((remedy) => remedy.addsNode);
   const moved = remedies.find((remedy) => remedy.sites)?.sites;
   const layout = moved ?? formatSites(names.sites);
@@ -108,7 +109,7 @@ export function planAdvice(
     // Run a failure that the user did not select only if it shows a remedy's drawback. Write no
     // extra WAL in it: there is no run without the change to compare with, so the change would be
     // blamed if a node could not rejoin for lack of WAL.
-    const showsPrice = remedies.some(({ shownBy }) => shownBy === failure.name);
+    const showsPrice = remedies.some(({ shownBy }) => shownBy?.includes(failure.name));
     return showsPrice ? { ...failure, writesWal: false } : [];
   });
   const reruns: Trial[] = [];

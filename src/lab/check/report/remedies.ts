@@ -6,8 +6,10 @@ import type { Settings } from '../../config/options.ts';
 import { formatSites, isQuorum, type Names } from '../../config/sites.ts';
 import type { Effective } from '../../observe/settings.ts';
 import { waitsForStandby } from '../../scenario/notes.ts';
-import { DCS, socketDirsOf } from '../files/cluster-files.ts';
+import { type ClusterFiles, DCS, socketDirsOf } from '../files/cluster-files.ts';
+import { ttlForWatchdogs } from '../files/watchdog.ts';
 import { SOCKET_ERROR } from '../trials/evidence.ts';
+import { isNodeHang, OUTAGES } from '../trials/failures.ts';
 import { failedInLab, wasReplaced } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { MB } from '../trials/wal.ts';
@@ -29,8 +31,8 @@ export interface Remedy extends Terms {
   readonly sites?: string;
   /** Whether the remedy adds a third node. */
   readonly addsNode?: boolean;
-  /** The name of the failure that demonstrates the remedy's drawback. */
-  readonly shownBy?: string;
+  /** The failures that demonstrate the remedy's drawback, or that it must pass too. */
+  readonly shownBy?: readonly string[];
 }
 
 const LAG_DEFAULT = 1_048_576;
@@ -44,7 +46,7 @@ const TERMS = {
       'A standby without the tag nosync streams, and no session turns synchronous_commit off.',
     verify: '"patronictl list" shows a Sync Standby.',
     otherwise: 'Commits do not wait for a standby, and a failover can be refused or lose them.',
-    shownBy: 'standby-loss',
+    shownBy: ['standby-loss'],
   },
   watchdog: {
     price:
@@ -54,7 +56,7 @@ const TERMS = {
       'On every node, run "test -w /dev/watchdog" as that user, also after a reboot. "modprobe softdog" provides a device.',
     otherwise:
       'Patroni demotes the primary and promotes no such node, so you may have no primary at all.',
-    shownBy: 'dcs-outage',
+    shownBy: ['dcs-outage'],
   },
   margin: {
     price:
@@ -62,14 +64,14 @@ const TERMS = {
     precondition: 'Half of ttl exceeds loop_wait plus retry_timeout.',
     verify: 'The leader logs that the watchdog is "activated", with its timeout and slack.',
     otherwise: 'A short outage of etcd can reset a healthy primary.',
-    shownBy: 'dcs-outage',
+    shownBy: ['dcs-outage'],
   },
   ttl: {
     price: 'A failover takes longer.',
     precondition: 'Your applications tolerate an outage of ttl seconds.',
     verify: '"patronictl show-config" has the new ttl.',
     otherwise: 'They time out during a failover.',
-    shownBy: 'node-crash',
+    shownBy: ['node-crash'],
   },
   rewind: {
     price: 'Rows that only the old primary had are erased, and cannot be recovered by hand.',
@@ -104,7 +106,7 @@ const TERMS = {
       "Every node runs Patroni 3 or later, and accepts POST requests from the others' REST clients.",
     verify: 'GET /failsafe lists all nodes, and restapi.allowlist, if you have one, names each.',
     otherwise: 'The primary steps down without etcd, as it does now.',
-    shownBy: 'partition',
+    shownBy: ['partition', ...OUTAGES],
   },
   sites: {
     price: 'No setting replaces the quorum of etcd: its members need three sites.',
@@ -190,6 +192,30 @@ export function* remediesFor(
   }
 }
 
+/**
+ * Adds a ttl that suits the watchdog, if an outage of etcd has stopped writes or if the other
+ * remedies make the current one too short.
+ */
+export function withWatchdogTtl(
+  remedies: readonly Remedy[],
+  trials: readonly Trial[],
+  cluster: ClusterFiles,
+): readonly Remedy[] {
+  const ttl = ttlForWatchdogs(cluster.changed(settingsOf(remedies)));
+  const hasStopped = trials.some(
+    (trial) => OUTAGES.includes(trial.name) && failedInLab(trial, 'writes-resume'),
+  );
+  const wasTooShort = ttlForWatchdogs(cluster) !== undefined;
+  if (ttl === undefined || (wasTooShort && !hasStopped)) return remedies;
+  const path = `${DCS}.ttl`;
+  const shownBy = [...TERMS.ttl.shownBy, ...OUTAGES];
+  const others = remedies.filter(({ set }) => !(path in set));
+  return [...others, { set: { [path]: ttl }, ...TERMS.ttl, shownBy }];
+}
+
+export const settingsOf = (remedies: readonly Remedy[]): Settings =>
+  Object.assign({}, ...remedies.map(({ set }) => set));
+
 function* forDurability({ name, settings, file, failed, mayLoseWrites }: Case): Generator<Remedy> {
   const isUnflushed = name === 'postgres-crash' && settings.synchronous_commit === 'off';
   if (!mayLoseWrites && !failed('writes-stop') && !isUnflushed) return;
@@ -202,7 +228,7 @@ function* forDurability({ name, settings, file, failed, mayLoseWrites }: Case): 
 
 function* forFencing({ name, settings, file, failed, isStuck }: Case): Generator<Remedy> {
   const isUnsafe = failed('no-lost-writes') || failed('one-primary');
-  const isUnfenced = (isUnsafe || isStuck) && name.endsWith('-hang') && settings.watchdog === 'off';
+  const isUnfenced = (isUnsafe || isStuck) && isNodeHang(name) && settings.watchdog === 'off';
   // Do not recommend a watchdog on Kubernetes, because a pod has no watchdog device.
   if ((failed('one-primary') || isUnfenced) && !('kubernetes' in file)) {
     yield settings.watchdog === 'off'
@@ -216,8 +242,8 @@ function* forFencing({ name, settings, file, failed, isStuck }: Case): Generator
 /** Safety: no remedy lets Patroni delete a data directory, which would only hide the cause. */
 function* forRejoin({ trial, settings, file, failed, gainsFailover }: Case): Generator<Remedy> {
   const staysOut = failed('replicas-rejoin') || (gainsFailover && !settings.use_pg_rewind);
-  const wasRebuilt = trial.checks.some(({ conditionIds }) => conditionIds?.includes('rebuild'));
-  if (!staysOut && !wasRebuilt) return;
+  const ids = trial.checks.flatMap(({ conditionIds = [] }) => conditionIds);
+  if (!staysOut && !ids.includes('rebuild') && !ids.includes('watchdog-race')) return;
   const walMb = trial.walBytes / MB;
   const keepsTooLittle = walMb > 0 && Number(settings.wal_keep_size) < 2 * walMb;
   if (keepsTooLittle) {
@@ -251,7 +277,7 @@ function* forDowntime(one: Case): Generator<Remedy> {
   const { name, settings, file, names, failed, isStuck, needsThirdSite, needsRemoteStandby } = one;
   const isStrictPair = settings.synchronous_mode_strict && names.nodes.length === 2;
   if (!failed('writes-resume') || (isStuck && !isStrictPair)) return;
-  if (name === 'dcs-outage') {
+  if (OUTAGES.includes(name)) {
     if (settings.failsafe_mode) return;
     yield { set: { [`${DCS}.failsafe_mode`]: true }, ...TERMS.failsafe };
   } else if (needsThirdSite) {

@@ -8,7 +8,7 @@ import { type Check, labelOf, type Result, versionsOf } from '../../scenario/res
 import type { Reading } from '../files/reading.ts';
 import type { Mode } from '../sandboxed/mode.ts';
 import type { Warning } from '../trials/evidence.ts';
-import { countedIn, downtimeOf } from '../trials/findings.ts';
+import { countedIn, downtimeOf, resetsIn } from '../trials/findings.ts';
 import type { Trial } from '../trials/trial.ts';
 import { type Advice, curedBy } from './advice.ts';
 
@@ -28,6 +28,10 @@ export interface Report
   /** The recommended change, if any. The list has at most one entry. */
   readonly advice: readonly (Advice & { readonly recommendedFor: readonly string[] })[];
   readonly notTested: readonly string[];
+  /** The entries of `notTested` that apply to any file. The terminal's report leaves them out. */
+  readonly limits?: readonly string[];
+  /** Whether `--fail-conditional` was given. */
+  readonly failsConditional?: boolean;
   /** Whether the sandbox was used. Null if the check stopped before choosing. */
   readonly sandbox?: Mode | null;
   readonly warnings?: readonly Warning[];
@@ -131,17 +135,52 @@ function outcomeOf(trial: Trial): string | null {
     // The text after ";" quotes the nodes' logs, and is left to the HTML and JSON reports.
     return text === 'replicas-rejoin' ? labObserved.replace(/;.*/s, '') : labObserved;
   });
-  return parts.map(asSentence).join(' ') || null;
+  if (parts.length === 0) return null;
+  return [...resetsIn(trial.record), ...parts].map(asSentence).join(' ');
 }
 
-/** Returns a line for each defect in the files, each finding of the runs and each warning. */
-export function findingsOf({ readings, failures, warnings = [] }: Report): string[] {
+/** The conditions of one check, as findings. */
+const conditionsOf = ({ conditions = [], conditionIds = [] }: Check) =>
+  conditions.map((text, i) => ({
+    id: conditionIds[i] ?? '',
+    status: 'conditional' as const,
+    text,
+  }));
+
+/** Returns the conditions that `--fail-conditional` fails, each once, with the rows that have it. */
+function failedConditionsOf({ failsConditional, readings, failures }: Report) {
+  if (!failsConditional) return [];
+  const ofRows = failures.flatMap(({ name, checks }) =>
+    checks.flatMap(conditionsOf).map((one) => ({ ...one, name })),
+  );
+  const all = [...ofRows, ...readings.filter(({ status }) => status === 'conditional')];
+  return [...new Map(all.map((one) => [one.text, one])).values()].map((one) => {
+    const names = new Set(ofRows.filter(({ text }) => text === one.text).map(({ name }) => name));
+    const rows = `${[...names].join(', ')}: Passed only if ${one.text}.`;
+    return { id: one.id, text: names.size > 0 ? rows : `Only if ${one.text}.` };
+  });
+}
+
+/** Returns a sentence on `--accept`, if `--fail-conditional` fails a condition or a warning. */
+function howToAccept(report: Report): string[] {
+  const { failsConditional, warnings = [] } = report;
+  const ids = new Set([...failedConditionsOf(report), ...warnings].map(({ id }) => id));
+  if (!failsConditional || ids.size === 0) return [];
+  return [
+    `--fail-conditional fails what you have not accepted. Once you have verified it, add --accept ${[...ids]}`,
+  ];
+}
+
+/** Returns a line for each defect in the files, finding of the runs, failed condition and warning. */
+export function findingsOf(report: Report): string[] {
+  const { readings, failures, warnings = [] } = report;
   const defects = readings.filter(({ status }) => status === 'failed').map(sentenceOf);
   const outcomes = failures.flatMap((trial) => {
     const outcome = outcomeOf(trial);
     return outcome === null ? [] : `${trial.name}: ${trial.description} ${outcome}`;
   });
-  return [...defects, ...commonReasonsOf(failures), ...outcomes, ...warnings.map(withId)];
+  const open = [...failedConditionsOf(report), ...warnings].map(withId);
+  return [...defects, ...commonReasonsOf(failures), ...outcomes, ...open, ...howToAccept(report)];
 }
 
 /** The checks that each column shows. */
@@ -212,11 +251,9 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
     if (first === undefined || trial.verdict === null) {
       return { text: 'unknown', isBad: false, marks: [] };
     }
-    const texts = own.flatMap(({ defects = [], conditions = [], conditionIds = [] }) => [
-      ...defects,
-      ...conditions.map((text, i) =>
-        sentenceOf({ id: conditionIds[i] ?? '', status: 'conditional', text }),
-      ),
+    const texts = own.flatMap((one) => [
+      ...(one.defects ?? []),
+      ...conditionsOf(one).map(sentenceOf),
     ]);
     return {
       text: figureOf(first, trial.verdict, trial),
@@ -247,20 +284,31 @@ export function tablesOf({ failures, advice: [advice] }: Pick<Report, 'failures'
 
 /**
  * Returns the report's sections "Conditions", "Notes" and "Not tested". Conditions that the result
- * table shows as footnotes are not repeated.
+ * table shows as footnotes are not repeated. With `isBrief`, "Not tested" has only the lines that
+ * concern the user's files and flags.
  */
-export function caveatsOf(report: Report): [title: string, items: string[]][] {
-  const { readings, accepted = [], notTested, lab } = report;
+export function caveatsOf(report: Report, isBrief = false): [title: string, items: string[]][] {
+  const { readings, accepted = [], notTested, limits = [], lab } = report;
   const { marks, notes } = tablesOf(report);
   const open = readings.filter(({ status }) => status === 'conditional' && marks.size === 0);
   const changes = lab?.changes.filter(({ kind }) => kind !== 'ignored') ?? [];
+  const all = [...notTested, ...linesOn(changes, LAB_VERBS)];
+  const own = [
+    ...notTested.filter((line) => !limits.includes(line)),
+    ...linesOn(
+      changes.filter(({ kind }) => kind === 'replaced' || kind === 'left out'),
+      LAB_VERBS,
+    ),
+  ];
+  if (own.length < all.length)
+    own.push("The HTML page adds the check's general limits, and what the lab supplied.");
   return [
     [
       'Conditions',
       [...open.map(sentenceOf), ...accepted.map((id) => `You have accepted [${id}].`)],
     ],
     ['Notes', [...unreadIn(report), ...notes]],
-    ['Not tested', [...notTested, ...linesOn(changes, LAB_VERBS)]],
+    ['Not tested', isBrief ? own : all],
   ];
 }
 
@@ -327,7 +375,7 @@ export function textOf(report: Report): string {
   const { head, before, after, marks } = tablesOf(report);
   const { lab, advice } = report;
   const last = `${labelOf(report)} ${report.name}: ${summaryOf(report)}`;
-  if (report.failures.length === 0) return `${last}\n`;
+  if (report.failures.length === 0) return `${[...howToAccept(report), last].join('\n')}\n`;
   if (before.length === 0) {
     return `${[listOf('Findings', findingsOf(report)), namesIn(report) || [], last].flat().join('\n\n')}\n`;
   }
@@ -337,7 +385,7 @@ export function textOf(report: Report): string {
     `${after.length > 0 ? 'As it is:\n' : ''}${textTable(head, before)}`,
     after.length > 0 && `With the change below:\n${textTable(head, after)}`,
     [...marks].map(([text, mark]) => `(${mark}) ${text}`).join('\n'),
-    ...caveatsOf(report).map(([title, items]) => listOf(title, items)),
+    ...caveatsOf(report, true).map(([title, items]) => listOf(title, items)),
     lab && `${versionsOf(lab)}\n${namesIn(report)}`.trim(),
     recommendationOf(report).join('\n'),
     ...advice.flatMap(({ diff, parts, files, command }) => [

@@ -12,12 +12,13 @@ import { layoutOf } from './machines.ts';
 const HBA = 'bootstrap.dcs.postgresql.pg_hba';
 const only = (...hosts: string[]) => hosts.map((host) => `host all,replication all ${host} md5`);
 const single = (values: Settings) => clusterOf(withValues(soundFile('db-a', A), values));
+const LANGUAGE = 'postgresql.parameters.lc_messages';
 const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
   layoutOf(cluster, { nodes }).machines.map(({ addresses }) => addresses[0]);
 const idsOf = (cluster: ClusterFiles) =>
   layoutOf(cluster, { nodes: 2 }).readings.map(({ id }) => id);
 
-it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules for the lab's clients", () => {
+it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules for the lab's clients and the log's language", () => {
   const both = {
     'postgresql.data_dir': '/pg',
     'postgresql.parameters.unix_socket_directories': '.',
@@ -30,16 +31,48 @@ it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules
   ];
   expect(machines.map(({ settings }) => settings)).toEqual(
     files.map((file) =>
-      withValues(file, { 'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat() }),
+      withValues(file, {
+        'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat(),
+        [LANGUAGE]: 'C',
+      }),
     ),
   );
   expect(changes.filter(({ reason }) => !/system/.test(reason)).map(({ path }) => path)).toEqual([
     'postgresql.pg_hba',
+    LANGUAGE,
     "the socket's lock file",
     'the network',
     'directories, database and roles',
     'etcd',
   ]);
+});
+
+it.each<Settings>([
+  { 'bootstrap.initdb': [{ locale: 'de_DE.UTF-8' }] },
+  { [LANGUAGE]: 'de_DE.UTF-8' },
+  { [`bootstrap.dcs.${LANGUAGE}`]: 'de_DE.UTF-8' },
+])('PostgreSQL logs in English in the sandbox, although the file has %j', (values) => {
+  const { machines, readings } = layoutOf(clusterOf(...filesWith({ both: values })), { nodes: 2 });
+  expect(machines.map(({ settings }) => valueAt(settings, LANGUAGE))).toEqual(['C', 'C']);
+  expect(readings).toEqual([]);
+});
+
+it('the sandbox accepts a file with placeholders once --env has the variables that its error names', () => {
+  const values = {
+    PATRONI_NAME: ['name', 'db-a'],
+    PATRONI_POSTGRESQL_CONNECT_ADDRESS: ['postgresql.connect_address', `${A}:5432`],
+    PATRONI_RESTAPI_LISTEN: ['restapi.listen', '0.0.0.0:8008'],
+    PATRONI_REPLICATION_USERNAME: ['postgresql.authentication.replication.username', 'replicator'],
+    PATRONI_ETCD3_HOSTS: ['etcd3.hosts', '10.0.1.1:2379'],
+  };
+  const entries = Object.entries(values);
+  const { sources } = single(Object.fromEntries(entries.map(([, [path]]) => [path, '$VALUE'])));
+  const addressesWith = (variables: Record<string, string>) => () =>
+    addressesOf(new ClusterFiles(sources, { ...NO_SUPPLEMENTS, variables: [variables] }), 2);
+  const names = Object.keys(values).join(', ');
+  expect(addressesWith({ VALUE: 'db-a' })).toThrow(`set ${names} in a file for --env`);
+  const given = Object.fromEntries(entries.map(([name, [, value = '']]) => [name, value]));
+  expect(addressesWith(given)()).toContain(A);
 });
 
 it.each<[Settings, string[]]>([
@@ -83,7 +116,7 @@ it("the sandbox puts etcd members on the Patroni nodes' machines only if the fil
 
 it.each<[Settings, string]>([
   [{ 'postgresql.connect_address': '[2001:db8::1]:5432' }, 'IPv6'],
-  [{ name: '{{ inventory_hostname }}' }, 'name is a placeholder'],
+  [{ name: '{{ inventory_hostname }}' }, 'set PATRONI_NAME'],
   [{ 'postgresql.authentication.replication': null }, 'no replication user'],
   [{ [HBA]: only('db2.example') }, '--hosts'],
   [{ 'restapi.allowlist': ['db2.example'] }, '--hosts'],

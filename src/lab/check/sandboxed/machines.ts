@@ -14,11 +14,19 @@ import {
   type Service,
 } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import { etcdHostsOf, hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
+import {
+  dcsKeyOf,
+  etcdHostsOf,
+  etcdOf,
+  hostsOf,
+  isLoopback,
+  isWildcard,
+  portOf,
+} from '../files/access.ts';
 import { Addresses, ownHostsOf } from '../files/addresses.ts';
 import { type ClusterFiles, hbaOf, type NodeFile } from '../files/cluster-files.ts';
 import { FAILSAFE, FOLLOWING, onlyIf } from '../files/reading.ts';
-import { isPlaceholder } from '../files/supplements.ts';
+import { isPlaceholder, variableOf } from '../files/supplements.ts';
 import { addEtcdStandIns, placeEtcd } from './etcd-layout.ts';
 import { type AddressedNodeFile, settingsFor } from './node-settings.ts';
 import { StandIns } from './stand-ins.ts';
@@ -27,6 +35,8 @@ const ADDRESS_PATHS = SERVICES.flatMap((one) => [`${one}.listen`, `${one}.connec
 const USER_PATHS = ['superuser', 'replication', 'rewind'].map(
   (role) => `postgresql.authentication.${role}.username`,
 );
+/** The keys that give etcd's addresses. Patroni uses the first that is set. */
+const ETCD_KEYS = ['proxy', 'url', 'hosts', 'host'];
 
 /**
  * Plans the sandbox's machines, or throws `NoSandbox`. The number of etcd members is derived from
@@ -98,12 +108,19 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
 /** Throws `NoSandbox` if the lab would have to invent a value, and so risk a false failure. */
 function checkComplete(file: NodeFile): void {
   const { settings } = file;
-  const open = ['name', ...ADDRESS_PATHS, ...USER_PATHS].find((path) =>
-    isPlaceholder(valueAt(settings, path)),
+  const giveIt = (paths: readonly string[]): string =>
+    `set ${paths.map(variableOf).join(', ')} in a file for --env`;
+  const etcd = `${dcsKeyOf(settings)}.${ETCD_KEYS.find((key) => key in etcdOf(settings))}`;
+  const open = ['name', ...ADDRESS_PATHS, ...USER_PATHS, etcd].filter((path) =>
+    [valueAt(settings, path)].flat().some(isPlaceholder),
   );
-  if (open !== undefined) throw new NoSandbox(`${open} is a placeholder: give it with --env`);
-  if (hbaOf(file) && !valueAt(settings, 'postgresql.authentication.replication.username')) {
-    throw new NoSandbox('the files name no replication user: give it with --env');
+  if (open.length > 0) {
+    const problem = `Patroni does not expand the placeholder in ${open.join(', ')}`;
+    throw new NoSandbox(`${problem}: check the expanded file, or ${giveIt(open)}`);
+  }
+  const replicator = 'postgresql.authentication.replication.username';
+  if (hbaOf(file) && !valueAt(settings, replicator)) {
+    throw new NoSandbox(`the files name no replication user: ${giveIt([replicator])}`);
   }
   if (hbaOf(file)?.some((rule) => /^\s*include|^[^#=]*[\s,]@/.test(String(rule)))) {
     throw new NoSandbox('pg_hba includes other files: give all rules in one with --pg-hba');

@@ -5,7 +5,7 @@ import { differencesOf } from '../../config/differences.ts';
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn, watchdogModeOf } from '../../config/features.ts';
 import type { Settings } from '../../config/options.ts';
-import { fateInSandbox, keysOf, rowOf } from '../../config/settings-table.ts';
+import { fateInSandbox, IN_ENGLISH, keysOf, rowOf } from '../../config/settings-table.ts';
 import { Filter, isMapping, withValue } from '../../config/user-config.ts';
 import { LAB_DIR } from '../../sandbox/disk.ts';
 import { type Host, isWithin } from '../../sandbox/host.ts';
@@ -67,6 +67,7 @@ export function settingsFor(file: AddressedNodeFile, context: Context): Settings
     withHba,
     withSsl,
     withoutUnrunnable,
+    withEnglishLog,
     withPrograms,
     withFiles,
   ];
@@ -211,6 +212,14 @@ function withoutUnrunnable(
     standIns.add(path, 'test_decoding in postgres', 'slot-database', kind);
   }
   return settings;
+}
+
+/** Sets the language of PostgreSQL's log, which would otherwise follow the locale of initdb. */
+function withEnglishLog(file: AddressedNodeFile, { standIns }: Context): Settings {
+  const path = 'postgresql.parameters.lc_messages';
+  if (!standIns.lists.changes.some((one) => one.path === path))
+    standIns.add(path, IN_ENGLISH, null);
+  return withValue(file.settings, path, 'C');
 }
 
 /** Gives the node the lab's PostgreSQL and watchdog. */

@@ -39,6 +39,12 @@ export interface Failure {
   readonly returnsFirst?: (standbys: readonly string[]) => string | undefined;
 }
 
+/** The failures in which only etcd fails. Patroni waits for a different time in each. */
+export const OUTAGES = ['dcs-outage', 'dcs-hang', 'dcs-cut'];
+
+/** Whether a program of the primary hangs in this failure. */
+export const isNodeHang = (name: string): boolean => /^(patroni|postgres)-hang$/.test(name);
+
 /** This lag spans several writes, but is too short to count as downtime or to cancel a commit. */
 const LAG = 'delay-wal 700ms leader';
 
@@ -100,8 +106,22 @@ const COMMON: readonly Failure[] = [
   },
   {
     name: 'dcs-outage',
-    description: 'etcd is unavailable for longer than ttl.',
+    description: 'etcd has no quorum for longer than ttl.',
     steps: () => ['lose-quorum'],
+    course: 'lasting',
+    losesDcs: true,
+  },
+  {
+    name: 'dcs-hang',
+    description: 'All etcd members hang for longer than ttl.',
+    steps: () => ['dcs-hang'],
+    course: 'lasting',
+    losesDcs: true,
+  },
+  {
+    name: 'dcs-cut',
+    description: 'All packets between the nodes and etcd are dropped for longer than ttl.',
+    steps: () => ['black-hole all'],
     course: 'lasting',
     losesDcs: true,
   },

@@ -287,7 +287,7 @@ it('the text and HTML reports show the same lost-row count and caveat sections',
   ]);
   expect(text).toMatch(/^FAIL +partition +60 /m);
   expect(text.match(/^.*(?=:$)/gm)).toEqual(['Findings', 'Conditions', 'Notes', 'Not tested']);
-  expect(text.match(/emulated/g)).toHaveLength(1);
+  expect(page).toContain('Supplied by the lab (emulated): watchdog');
   expect(page.match(/(?<=<h2>)[^<]*/g)?.join()).toBe(
     'Findings,As it is,Conditions,Notes,Not tested,partition',
   );

@@ -2,6 +2,7 @@
 
 import type { ConfigChange } from '../../config/differences.ts';
 import type { Topic } from '../../config/settings-table.ts';
+import { WATCHDOG_RESET } from '../../faults/faults.ts';
 import { CLIENT_KINDS, type LabRecord, seconds, type Write } from '../../observe/record.ts';
 import type { Effective } from '../../observe/settings.ts';
 import {
@@ -94,6 +95,13 @@ export const failedInLab = ({ checks }: { checks: readonly Check[] }, wanted: st
 export const wasReplaced = (record: LabRecord | null): boolean =>
   new Set(record?.roles.filter(({ role }) => role === 'primary').map(({ node }) => node)).size > 1;
 
+/** Returns a clause that names the nodes which their watchdog has reset, if there are any. */
+export function resetsIn(record: LabRecord | null): string[] {
+  const resets = record?.faults.filter(({ action }) => action === WATCHDOG_RESET) ?? [];
+  const nodes = resets.map(({ targets: [node] }) => node);
+  return nodes.length === 0 ? [] : [`the watchdog reset ${nodes.join(' and ')}`];
+}
+
 export function checksOf(observation: Observation): Check[] {
   const { settings, changes, record, verdict, strain, failure, demands, consumed } = observation;
   const doubt = strain ?? whyTooGentle(observation);
@@ -180,6 +188,7 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
   if (topic === 'durability' && hasLostPrimary && !resumes && !wasReplaced({ ...record, roles })) {
     yield `in ${failure.name}, the rows were counted after the old primary had come back with its disk`;
   }
+  if (topic === 'primaries') yield* resetsIn(record).map((text) => `in ${failure.name}, ${text}`);
   if (topic === 'rejoin' && demands.walBytes > 0) {
     const kept =
       settings.wal_keep_size === '' ? '' : `, with wal_keep_size ${settings.wal_keep_size} MB`;
@@ -205,6 +214,13 @@ const withSetting = (error: string): string =>
     ? `${error}, because unix_socket_directories puts a socket into the data directory`
     : error;
 
+/** Whether the old primary may have kept its WAL only because a reset prevented a checkpoint. */
+function mayHaveRacedReset({ failure, record, demands, settings }: Observation): boolean {
+  const keepsTooLittle =
+    demands.walBytes > 0 && Number(settings.wal_keep_size) * MB <= demands.walBytes;
+  return failure.course === 'failover' && keepsTooLittle && resetsIn(record).length > 0;
+}
+
 function explainRejoin(finding: Finding, observation: Observation): Conditional {
   const { missingWal, demands, verdict, evidence } = observation;
   if (finding.status === 'passed' && evidence?.rebuilt.length) {
@@ -224,6 +240,12 @@ function explainRejoin(finding: Finding, observation: Observation): Conditional 
     const condition =
       'a node also rejoins after it has missed WAL: there was no primary to write it';
     return { ...finding, conditions: [condition], conditionIds: ['no-wal'] };
+  }
+  if (finding.status === 'passed' && mayHaveRacedReset(observation)) {
+    const condition =
+      "the watchdog's reset comes before the old primary's shutdown checkpoint, which would " +
+      'remove the WAL that pg_rewind needs (raise wal_keep_size above --wal)';
+    return { ...finding, conditions: [condition], conditionIds: ['watchdog-race'] };
   }
   if (finding.status !== 'failed') return finding;
   const nodes = [verdict.notRejoined].flat().join(' and ');

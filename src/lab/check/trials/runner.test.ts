@@ -47,7 +47,7 @@ it('the check stops after two runs on an overloaded machine, and reports each re
 
 it('the check completes all failure scenarios if the machine is only intermittently busy', async () => {
   const failures = await runWith((count) => count < 10 && count % 2 === 1);
-  expect(failures.map(({ status }) => status)).toEqual(Array(10).fill('passed'));
+  expect(failures.map(({ status }) => status)).toEqual(Array(12).fill('passed'));
 });
 
 it.each([

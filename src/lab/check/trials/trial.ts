@@ -34,7 +34,7 @@ import { Consumer } from './consumer.ts';
 import { electionConditions } from './election.ts';
 import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
 import { type Failure, withQuorumLoss } from './failures.ts';
-import { checksOf, type Demands, wasReplaced } from './findings.ts';
+import { checksOf, type Demands, resetsIn, wasReplaced } from './findings.ts';
 import { preferLocalStandbys } from './standbys.ts';
 import { Strain } from './strain.ts';
 import { watchMissingWal, writeWalBefore, writeWalDuring } from './wal.ts';
@@ -240,8 +240,8 @@ export async function runTrial(
     });
   } catch (cause) {
     const strain = monitor.problem();
-    const error = errorMessage(cause) + (strain === null ? '' : `; ${strain}`);
     const record = excerptOf(session.record, originMs);
+    const error = [errorMessage(cause), ...resetsIn(record), strain ?? []].flat().join('; ');
     // A sandbox uses the user's addresses and credentials, so a stuck cluster is the files' fault.
     const isOfFiles = lab.sandbox && strain === null && cause instanceof NotReached;
     const name = error.startsWith(REFUSED) ? 'switchover-starts' : 'cluster-settles';

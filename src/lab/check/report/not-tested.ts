@@ -1,0 +1,44 @@
+/** Lists what a check does not test. */
+
+import { namesOf } from '../../config/options.ts';
+import { hbaOf } from '../files/cluster-files.ts';
+import { planned, type Subject } from '../plan.ts';
+import { MB } from '../trials/wal.ts';
+
+export const HOW_TO_RUN_COMMANDS =
+  '"--sandbox --allow-commands" runs your commands confined. Without --sandbox, they can overwrite your real WAL archive.';
+
+/** Yields the gaps that follow from the user's files and flags. */
+export function* gapsOf(subject: Subject, skipped: readonly string[]): Generator<string> {
+  const { cluster, walBytes } = subject;
+  const { nodes, members } = namesOf(planned(subject).options);
+  if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
+  yield `A cluster of another size: the lab had ${nodes.length} nodes and ${members.length === 1 ? 'one etcd member' : `${members.length} etcd members`}.`;
+  if (!cluster.isPerNode) yield 'Differences between your nodes. Give the file of each node.';
+  if (!cluster.sources.some(({ isDynamic }) => isDynamic)) {
+    yield 'The live settings of your cluster. Add the output of "patronictl show-config" as a file.';
+  }
+  if (cluster.nodes.some((file) => file.hba && hbaOf(file) !== file.hba)) {
+    yield 'The file of --pg-hba, since Patroni overwrites it with postgresql.pg_hba.';
+  }
+  if (subject.host === undefined && cluster.adaptedPaths.length > 0) {
+    yield `Your values of ${cluster.adaptedPaths.join(', ')}.`;
+  }
+  if (walBytes === 0) yield 'A rejoin after much WAL (--wal).';
+}
+
+/** Yields the limits that the check has with any file. */
+export function* limitsOf({ options, walBytes }: Subject): Generator<string> {
+  yield 'What is not in the files: further variables (--env), ALTER SYSTEM, firewalls, DNS and the logins of applications.';
+  yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
+  yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
+  if (walBytes > 0) {
+    yield `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition and standby-loss.`;
+  }
+  yield 'Other pairs of failures, and other moments of a failure: each ran once.';
+  if (!options.sites) yield 'The loss of a site or of one etcd member among several (--sites).';
+  if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
+  yield options.allowCommands
+    ? 'What a callback does once it has started: Patroni ignores its exit code.'
+    : `Callbacks, fencing scripts and archives. ${HOW_TO_RUN_COMMANDS}`;
+}
