@@ -161,7 +161,7 @@ stage_lab() {
 }
 
 stage_lab-check() {
-  # Only the matrix reads PATRONI.
+  # The tests that do not read PATRONI run Debian's.
   PATRONI=$CURRENT_PATRONI/patroni own_tests long
 }
 

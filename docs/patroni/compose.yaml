@@ -105,6 +105,8 @@ configs:
           ttl: 20
           loop_wait: 5
           retry_timeout: 5
+          # The primary outlasts an outage of etcd. With a watchdog, this needs a ttl of 27.
+          failsafe_mode: true
           postgresql: {use_pg_rewind: true, use_slots: true}
         initdb: [{encoding: UTF8}, no-locale, data-checksums]
       postgresql:

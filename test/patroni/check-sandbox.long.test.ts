@@ -159,6 +159,12 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     );
   });
 
+  it('a row that fails --fail-conditional has a finding, which says how to accept it', async (test) => {
+    const both = { 'watchdog.mode': 'required' };
+    const { output } = await check(test, { both }, 'switchover', 1, '--fail-conditional');
+    expect(output).toMatch(/^Findings:\n- switchover: Passed only if .*\n- .* --accept watchdog$/m);
+  });
+
   it('failsafe_mode fails if neither the files nor --env give the REST API an address', async (test) => {
     const both = { 'restapi.connect_address': null };
     const { failures, output } = await check(test, { both }, 'dcs-outage', 1, '--env=/dev/null');
@@ -168,7 +174,8 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
 
   it('a watchdog reset takes down both the Patroni node and the etcd member on its machine', async (test) => {
     const both = { 'etcd3.hosts': `${A},${B},witness`, 'watchdog.mode': 'required' };
-    const { failures } = await check(test, { both }, 'patroni-hang', 0);
+    const { failures, output } = await check(test, { both }, 'patroni-hang', 0);
+    expect(output).toContain('in patroni-hang, the watchdog reset pg1');
     const reset = failures[0]?.record?.faults.find(({ action }) => action === 'watchdog');
     expect(reset?.targets).toEqual(['pg1', 'etcd1']);
   });

@@ -1,11 +1,26 @@
-// The Patroni tutorial, with the installed wheel. Needs PostgreSQL, Patroni and a quiet machine.
-import { it } from 'vitest';
+// The Patroni tutorial, with the installed wheel, and the manual's sound file. Needs PostgreSQL,
+// Patroni and a quiet machine.
+import { readFileSync } from 'node:fs';
+import { expect, it } from 'vitest';
 import { expectTutorial } from '../package/tutorial.ts';
 import { PAGE_MS_MAX } from '../support/page.ts';
 import { CHECK_FIGURES } from '../support/patroni-matrix.ts';
+import { startCheck } from '../support/patroni-scenario.ts';
+
+const { PATRONI = 'patroni' } = process.env;
 
 it("the tutorial's check finds lost writes, and none once its advice is applied", {
   timeout: PAGE_MS_MAX,
 }, async () => {
   await expectTutorial('check-patroni', CHECK_FIGURES);
+});
+
+it("the manual's file passes every failure", { timeout: PAGE_MS_MAX }, async () => {
+  const [, file = ''] =
+    /```yaml\n(.*?)```/s.exec(readFileSync('docs/patroni-check.md', 'utf8')) ?? [];
+  const flags = ['--sandbox', '--fail-conditional', '--accept=watchdog', '--patroni', PATRONI];
+  const run = startCheck(file, flags);
+  const { code } = await run.program.end(PAGE_MS_MAX);
+  expect(run.program.output).toContain('PASS patroni.yml: it survived 12 of 12 failures');
+  expect(code).toBe(0);
 });

@@ -63,7 +63,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
 
   it('in failsafe mode keeps a primary that loses etcd, but demotes one that is fully isolated', async () => {
     await start('--nodes', '2', '--failsafe');
-    for (const fault of [['black-hole'], ['cut-member', 'etcd2', 'leader']]) {
+    for (const fault of [['black-hole'], ['dcs-hang'], ['cut-member', 'etcd2', 'leader']]) {
       const output = await ask(...fault, 'for', '25s');
       expect(output).toMatch(/pg1 +continue to run as a leader.* 0 failed.*No acknowledged row/s);
     }

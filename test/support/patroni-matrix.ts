@@ -45,6 +45,8 @@ const ASYNCHRONOUS = {
   partition: LOSES,
   // A leader that cannot renew its key is demoted.
   'dcs-outage': STOPS,
+  'dcs-hang': STOPS,
+  'dcs-cut': STOPS,
   // Even in failsafe mode, a leader without etcd must reach every other node.
   'standby-and-dcs': STOPS,
   // The remaining standby is promoted, with what it has.
@@ -108,8 +110,13 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
   // The leader stays while it reaches all other nodes.
   failsafe: {
     dcs: { failsafe_mode: true },
-    own: ['dcs-outage', 'standby-and-dcs', 'partition'],
-    expected: { ...ASYNCHRONOUS, 'dcs-outage': SURVIVES },
+    own: ['dcs-outage', 'dcs-hang', 'standby-and-dcs', 'partition'],
+    expected: {
+      ...ASYNCHRONOUS,
+      'dcs-outage': SURVIVES,
+      'dcs-hang': SURVIVES,
+      'dcs-cut': SURVIVES,
+    },
   },
   // dc1 has the primary and two of three etcd members, so dc2 can never take over.
   'two-sites': {

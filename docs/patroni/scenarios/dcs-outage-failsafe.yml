@@ -1,6 +1,7 @@
 description: >
   Passes as shipped. With failsafe_mode, a primary that has lost etcd stays writable as long as
-  every other node confirms it over Patroni's REST API. Compare dcs-outage.
+  every other node confirms it over Patroni's REST API. Compare dcs-outage. With a watchdog, it
+  also needs a ttl of loop_wait + 3 * retry_timeout + 7, which "lab patroni check" tests.
 lab:
   nodes: 2
   config:

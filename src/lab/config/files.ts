@@ -213,6 +213,8 @@ postgresql:
 
 # In production, a watchdog resets a primary whose Patroni hangs. The lab never opens a real one.
 # It emulates one for "driver: testing" with a device inside its directory.
+# With failsafe_mode, set ttl to at least loop_wait + 3 * retry_timeout + 7. Otherwise an etcd that
+# hangs can block Patroni until the watchdog resets a healthy primary.
 watchdog:
   mode: 'off'
 `;

@@ -33,7 +33,7 @@ import { onlyIf } from '../files/reading.ts';
 import { Consumer } from './consumer.ts';
 import { electionConditions } from './election.ts';
 import { recurringErrors, renewsLeaderKey, type Warning, watchEvidence } from './evidence.ts';
-import { type Failure, withQuorumLoss } from './failures.ts';
+import { type Failure, OUTAGES, withQuorumLoss } from './failures.ts';
 import { checksOf, type Demands, resetsIn, wasReplaced } from './findings.ts';
 import { preferLocalStandbys } from './standbys.ts';
 import { Strain } from './strain.ts';
@@ -163,6 +163,9 @@ export async function runTrial(
     originMs = session.now();
     // Let every client write some rows first, so that a loss can be detected.
     await Promise.all([sleep(lab, STALL_MS), monitor.time(lab.probes.query(leader, 'select'))]);
+    // Begin an outage between two of Patroni's cycles. One that interrupts a cycle can shorten
+    // Patroni's next wait, and so spare the watchdog.
+    if (OUTAGES.includes(failure.name)) await renewsLeaderKey(lab, failoverMsOf(lab));
     const missingWal = walBytes > 0 ? watchMissingWal(lab) : () => undefined;
     const synchronous: string[] = settings.synchronous_standby_names.match(/[^\s",()]+/g) ?? [];
     const isSync = (node: string) => Number(synchronous.includes(nameOf(lab, node)));
