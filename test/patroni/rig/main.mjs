@@ -103,10 +103,10 @@ const ACCIDENTS = {
     for (const machine of members.slice(1)) machine.signal('etcd', 'SIGKILL');
   },
   'dcs-hang': freezeEtcd,
-  // Patroni reads the member list again in its first request after five minutes.
+  // Patroni reads the member list again in its first request after ten times ttl.
   async 'dcs-hang-before-refresh'() {
     const [, time] = /^(\S+ \S+),\d+ INFO: Selected new etcd server/m.exec(primary.log);
-    await sleep(new Date(time).getTime() + 300_000 - Date.now());
+    await sleep(new Date(time).getTime() + 10_000 * ttl - Date.now());
     freezeEtcd();
   },
   'dcs-cut': () => drop('tcp dport 2379'),

@@ -10,8 +10,8 @@ import { type ClusterFiles, DCS, type NodeFile } from './cluster-files.ts';
 import { FAILSAFE, onlyIf, type Reading } from './reading.ts';
 
 /**
- * How often one cycle can wait for all members: for its request, and then for the member list. Every
- * five minutes it also reads the list first, which a run of the check is too short to show. With
+ * How often one cycle can wait for all members: for its request, and then for the member list. Once
+ * in ten times ttl it also reads the list first, which a run of the check is too short to show. With
  * `use_proxies`, Patroni never reads the list.
  */
 const ROUNDS = 3;
