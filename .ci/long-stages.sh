@@ -153,6 +153,7 @@ stage_dcs() {
   # Only current Patroni compares Raft terms.
   step on_current_patroni test/patroni/restore.sh
   step own_tests long
+  step on_current_patroni suite long test/patroni/learner.long.test.ts
 }
 
 stage_lab() {

@@ -1,4 +1,9 @@
-/** Tells apart the versions of Patroni, for the lab and for the server's hints. */
+/** Recognizes Patroni and tells its versions apart, for the lab and for the server. */
+
+/** The version in the User-Agent of Patroni and patronictl, or `null` for any other client. */
+export function patroniVersionOf(userAgent: string | null | undefined): string | null {
+  return /^Patroni\/([\d.]{1,16})/.exec(userAgent ?? '')?.[1] ?? null;
+}
 
 export const isOlder = (version: string, than: string): boolean =>
   version.localeCompare(than, 'en', { numeric: true }) < 0;

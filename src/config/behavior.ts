@@ -45,6 +45,8 @@ export interface Behavior {
    * and accepts WebSocket clients whose certificate has a common name (compat.md, A1, A43, A55).
    */
   readonly hasLenientGateway: boolean;
+  /** Whether a learner serves Patroni (compat.md, A58). */
+  readonly servesPatroniAsLearner: boolean;
 }
 
 function allSwitches(isOn: boolean): Behavior {
@@ -59,6 +61,7 @@ function allSwitches(isOn: boolean): Behavior {
     rechecksWatches: isOn,
     keepsOrder: isOn,
     hasLenientGateway: isOn,
+    servesPatroniAsLearner: isOn,
   };
 }
 

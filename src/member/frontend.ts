@@ -21,7 +21,7 @@ import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
 import { fairQueue, systemClock } from '../platform/clock.ts';
 import { UnsentLimit } from '../platform/unsent-limit.ts';
-import type { ReplicaStatus } from '../replica/roles.ts';
+import type { ReplicaReads } from '../replica/roles.ts';
 import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
 import { type AuditFile, openAuditFile } from '../server/calls/audit-file.ts';
@@ -56,7 +56,7 @@ export interface FrontendSources {
   readonly methods: readonly Method[];
   /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
-  readonly replica: ReplicaStatus;
+  readonly replica: ReplicaReads;
   readonly kv: Pick<Kv, 'range'>;
   readonly observation: Observation;
   readonly responses: ResponseMemory;
@@ -463,6 +463,7 @@ function httpDeps(config: Settings, served: FrontendSources, calls: Calls): Omit
     gateway: config.enableGrpcGateway ? gateway : null,
     isStrict: !behaviorOf(config).hasLenientGateway,
     certAuth: certAuthOf(config),
+    learner: behaviorOf(config).servesPatroniAsLearner ? replica : null,
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
     page: config.extUi ? readWebUi(webUiDirectory()) : new Map(),
     cors: config.cors,

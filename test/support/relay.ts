@@ -7,9 +7,10 @@ export interface Relay extends Disposable {
   readonly url: string;
   /**
    * Keeps connections open but drops all data, like a frozen process. With `text`, only on the
-   * connections whose first request contains it.
+   * connections whose first request contains it. With `afterBytes`, only once that many have been
+   * read from the connection's client.
    */
-  freeze(text?: string): void;
+  freeze(text?: string, afterBytes?: number): void;
   /** Drops all connections. New ones go to `url`, or are dropped too if it is null. */
   redirect(url: string | null): void;
 }
@@ -18,6 +19,7 @@ export interface Relay extends Disposable {
 export async function startRelay(url: string, delayMs = 0): Promise<Relay> {
   let target: string | null = url;
   let frozen: string | null = null;
+  let frozenAfterBytes = 0;
   const sockets = new Set<Socket>();
   const forward = (from: Socket, to: Socket, isFrozen: () => boolean): void => {
     sockets.add(from);
@@ -41,7 +43,8 @@ export async function startRelay(url: string, delayMs = 0): Promise<Relay> {
     near.once('data', (data) => {
       head = data.toString('latin1');
     });
-    const isFrozen = () => frozen !== null && head.includes(frozen);
+    const isFrozen = () =>
+      frozen !== null && head.includes(frozen) && near.bytesRead >= frozenAfterBytes;
     forward(near, far, isFrozen);
     forward(far, near, isFrozen);
   });
@@ -53,7 +56,8 @@ export async function startRelay(url: string, delayMs = 0): Promise<Relay> {
   };
   return {
     url: `${new URL(url).protocol}//127.0.0.1:${(server.address() as AddressInfo).port}`,
-    freeze(text = '') {
+    freeze(text = '', afterBytes = 0) {
+      frozenAfterBytes = afterBytes;
       frozen = text;
     },
     redirect,

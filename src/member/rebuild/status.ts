@@ -1,6 +1,7 @@
 /**
  * The HTTP server that answers on the client ports while the member rebuilds its backend or joins
- * its cluster. `/metrics` and `/livez` work as usual. `/health` and all other paths return 503.
+ * its cluster. `/metrics` and `/livez` work as usual. `/health` and all other paths return 503,
+ * except that Patroni's calls are disconnected.
  */
 
 import { createServer, type Server } from 'node:http';
@@ -8,6 +9,7 @@ import { Code } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { CONTENT_TYPE } from '../../metrics/prom-registry.ts';
 import { STORAGE_DAMAGED } from '../../server/http/health.ts';
+import { isPatroniCall } from '../../server/http/patroni-on-learner.ts';
 
 const REPAIRING = { error: 'etcdserver: member is repairing its storage', reason: STORAGE_DAMAGED };
 const JOINING = { error: 'etcdserver: member is joining its cluster', reason: 'JOINING' };
@@ -31,6 +33,8 @@ export function createRepairStatus(renderMetrics: () => Promise<string>, why?: '
       // have to begin its repair or its join again.
       send(200, 'text/plain; charset=utf-8', 'ok\n');
     } else if (path === '/health') fail({ health: 'false', reason });
+    // Patroni 3.0 would keep retrying a 503 here, and then demote its primary.
+    else if (isPatroniCall(request)) response.destroy();
     else fail({ error, code: Code.UNAVAILABLE, message: error });
   });
 }

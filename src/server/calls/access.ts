@@ -30,6 +30,8 @@ export interface Caller extends Cancellable {
   readonly commonName: string;
   /** Whether the call came through the JSON gateway. */
   readonly overGateway: boolean;
+  /** Whether a learner serves the call as a follower would. It grants no permission. */
+  readonly mayUseLearner?: boolean | undefined;
   /** The client's `host:port`. Absent for embedded callers. */
   readonly address?: string | undefined;
   /**
@@ -65,10 +67,11 @@ export const LOCAL_CALLER: Caller = {
  * is used to delete the key of a cancelled Lock or Campaign, and for requests that a test delays.
  */
 export function keepingWrites(caller: Caller): Caller {
-  const { commonName, overGateway, address, onDeviation } = caller;
+  const { commonName, overGateway, mayUseLearner, address, onDeviation } = caller;
   return {
     commonName,
     overGateway,
+    mayUseLearner,
     address,
     onDeviation,
     keepsWrites: true,

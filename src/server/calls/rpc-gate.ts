@@ -51,7 +51,9 @@ export function createRpcGate(
   const requiresLeader = (caller: Caller): boolean => caller.metadata('hasleader') === 'true';
   const admit = (caller: Caller, servesLearner: () => boolean): void => {
     if (closed) throw errors.stopped;
-    if (replica.isLearner && !servesLearner()) throw errors.notSupportedForLearner;
+    if (replica.isLearner && !caller.mayUseLearner && !servesLearner()) {
+      throw errors.notSupportedForLearner;
+    }
     const version = caller.metadata('client-api-version');
     if (version !== null && !isUtf8(version)) throw errors.invalidClientApiVersion;
     if (replica.lead === null && requiresLeader(caller)) throw errors.noLeader;

@@ -9,7 +9,7 @@ import type { Exchange, HttpClient, HttpRequest } from './http-exchange.ts';
 const GATEWAY_PREFIX = 'grpcgateway-';
 
 type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
-type Origin = Pick<Exchange, 'client' | 'account' | 'certificateUser'>;
+type Origin = Pick<Exchange, 'client' | 'account' | 'certificateUser' | 'mayUseLearner'>;
 
 /**
  * The caller of a gateway request. As in etcd, the header `Authorization` keeps its name in the
@@ -21,15 +21,20 @@ type Origin = Pick<Exchange, 'client' | 'account' | 'certificateUser'>;
 export class HttpCaller implements Caller {
   readonly commonName: string;
   readonly overGateway = true;
+  readonly mayUseLearner: boolean | undefined;
   readonly account: Exchange['account'];
   readonly #request: RequestHead;
   readonly #client: HttpClient;
   #cancelled = false;
   #onCancel: Set<() => void> | null = null;
 
-  constructor(request: RequestHead, { client, account, certificateUser = '' }: Origin) {
+  constructor(
+    request: RequestHead,
+    { client, account, certificateUser = '', mayUseLearner }: Origin,
+  ) {
     this.account = account;
     this.commonName = certificateUser;
+    this.mayUseLearner = mayUseLearner;
     this.#request = request;
     this.#client = client;
   }

@@ -54,6 +54,8 @@ export interface Exchange {
    * without --ext-gateway-cert-auth.
    */
   readonly certificateUser?: string | undefined;
+  /** Whether this member is a learner that has caught up in order to serve the request. */
+  readonly mayUseLearner?: boolean | undefined;
 }
 
 /**

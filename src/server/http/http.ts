@@ -28,6 +28,7 @@ import {
   JSON_TYPE,
 } from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
+import { isPatroniCall, type Learner, serveOnLearner } from './patroni-on-learner.ts';
 import { adaptExchange } from './plain-http2.ts';
 import { WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
@@ -50,6 +51,8 @@ export interface HttpDeps {
   readonly isStrict?: boolean;
   /** The settings for --ext-gateway-cert-auth. They are `null` or absent without that flag. */
   readonly certAuth?: CertAuth | null;
+  /** The replica, if it is to serve Patroni while it is a learner. */
+  readonly learner?: Learner | null;
   readonly health: Health;
   /** The files of the web UI. Empty if it is disabled. */
   readonly page: WebUiFiles;
@@ -137,6 +140,9 @@ function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise
       : corsHeaders(deps.cors, request);
   const exchange = { ...bare, common, isStrict: deps.isStrict, certificateUser };
   if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
+  if (deps.learner?.isLearner && isPatroniCall(request)) {
+    return serveOnLearner(deps.learner, exchange, (admitted) => route(deps, scope, admitted));
+  }
   return route(deps, scope, exchange);
 }
 

@@ -3,7 +3,7 @@
  * months before its token is refused, so it is recognized by its User-Agent, not by a refusal.
  */
 
-import { needsOlderEtcd } from '../../base/patroni-version.ts';
+import { needsOlderEtcd, patroniVersionOf } from '../../base/patroni-version.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { ServiceContext } from './context.ts';
 
@@ -17,9 +17,8 @@ export function oldPatroniHint(
     if (hasWarned || !caller?.overGateway || !access.enabled || config.extOldPatroni) return;
     // A login by certificate has no token that could expire.
     if (caller.commonName !== '' && tokenOf(caller) === null) return;
-    const agent = caller.metadata('grpcgateway-user-agent') ?? '';
-    const version = /^Patroni\/([\d.]{1,16})/.exec(agent)?.[1];
-    if (version === undefined || !needsOlderEtcd(version)) return;
+    const version = patroniVersionOf(caller.metadata('grpcgateway-user-agent'));
+    if (version === null || !needsOlderEtcd(version)) return;
     hasWarned = true;
     log.warn('this Patroni needs --ext-old-patroni on every member', {
       'patroni-version': version,

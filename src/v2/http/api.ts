@@ -28,7 +28,7 @@ export function createV2Api(context: Context): V2Api {
   const clusterId = hexId(context.replica.clusterId);
   return {
     close: () => polls.close(),
-    async serve({ request, response, client, account, common: shared }) {
+    async serve({ request, response, client, account, mayUseLearner, common: shared }) {
       const common = [...shared, 'X-Etcd-Cluster-Id', clusterId];
       const exchange = { request, response, client, account, common };
       const { method = '', url = '' } = request;
@@ -60,6 +60,7 @@ export function createV2Api(context: Context): V2Api {
           response,
           client,
           account,
+          mayUseLearner,
           common,
           method,
           rest,

@@ -127,6 +127,7 @@ async function callV3(
     const caller: Caller = {
       ...LOCAL_CALLER,
       address: call.client.peer,
+      mayUseLearner: call.mayUseLearner,
       commonName: await userOf(context, call),
       get cancelled() {
         return call.cancelled;

@@ -1,0 +1,166 @@
+// What a learner does with requests that have Patroni's User-Agent. Expects a fresh build.
+import { expect, it } from 'vitest';
+import { PATRONI_USER, startVoters } from '../support/learner-cluster.ts';
+import { mustPost, post, postText } from '../support/post.ts';
+import type { Server } from '../support/server.ts';
+
+const headers = { 'user-agent': 'Patroni/3.0.2 Python/3.11.2 Linux' };
+const LEASE = { ID: 7, TTL: 600 };
+const LEADER = { key: btoa('/service/leader') };
+const READ = { ...LEADER, serializable: true };
+const REFUSAL = 'rpc not supported for learner';
+/** Every call of Patroni and patronictl, and a part of its successful response. */
+const CALLS = [
+  ['cluster/member/list', {}, '"isLearner":true'],
+  ['lease/grant', { TTL: 60 }, '"TTL":"60"'],
+  ['lease/keepalive', LEASE, '"TTL":"600"'],
+  ['kv/put', LEADER, '"revision"'],
+  ['kv/txn', { success: [{ request_put: LEADER }] }, '"succeeded":true'],
+  ['kv/range', LEADER, '"count":"1"'],
+  ['kv/deleterange', LEADER, '"deleted":"1"'],
+  ['watch', { create_request: LEADER }, '"created":true'],
+] as const;
+
+async function withLearner(...flags: string[]) {
+  const etcd = await startVoters(1, ['--enable-v2', ...flags]);
+  await etcd.addLearner();
+  await mustPost(etcd.first, 'lease/grant', LEASE);
+  return etcd;
+}
+
+/** The first part of a response, or 'closed' if the member closes the connection instead. */
+async function outcomeOf(sent: Promise<Response>): Promise<string> {
+  const response = await sent.catch(() => null);
+  if (response === null) return 'closed';
+  for await (const part of response.body ?? []) return Buffer.from(part).toString();
+  return '';
+}
+
+const v2 = ({ url }: Server, path: string, init: RequestInit = {}) =>
+  outcomeOf(fetch(`${url}/v2/${path}`, { headers, ...init }));
+
+it('a learner serves every call of Patroni, and refuses those of other clients', async () => {
+  const { learner } = await withLearner();
+  const spoofed = { 'grpc-metadata-grpcgateway-user-agent': headers['user-agent'] };
+  for (const [path, body, success] of CALLS) {
+    expect(await outcomeOf(post(learner, path, body, { headers })), path).toContain(success);
+    for (const other of [{}, { 'user-agent': 'NotPatroni/3.0.2' }, spoofed]) {
+      expect(await outcomeOf(post(learner, path, body, { headers: other }))).toContain(REFUSAL);
+    }
+  }
+});
+
+it('with --ext-behave-as 3.7, a learner refuses Patroni too', async () => {
+  const { learner } = await withLearner('--ext-behave-as=3.7');
+  for (const [path, body] of CALLS) {
+    expect(await outcomeOf(post(learner, path, body, { headers })), path).toContain(REFUSAL);
+  }
+});
+
+it("Patroni's User-Agent opens no key and no other call", async () => {
+  const { learner, enableAuth, asRoot } = await withLearner();
+  await enableAuth();
+  const other = { key: btoa('/other') };
+  await asRoot('kv/put', { ...other, lease: LEASE.ID });
+  const { token } = await mustPost(learner, 'auth/authenticate', PATRONI_USER, { headers });
+  const call = (path: string, body: object, given: string) =>
+    outcomeOf(post(learner, path, body, { headers, token: given }));
+
+  for (const [path, body] of CALLS) {
+    expect(await call(path, body, ''), path).toContain('user name is empty');
+    expect(await call(path, body, 'forged.1'), path).toContain('invalid auth token');
+  }
+  const forbidden = {
+    'kv/range': { ...other, serializable: true },
+    'kv/put': other,
+    'kv/txn': { success: [{ request_range: other }] },
+    'kv/deleterange': other,
+    watch: { create_request: other },
+    'lease/keepalive': LEASE,
+    'auth/disable': {},
+    'cluster/member/remove': { ID: 1 },
+    'maintenance/snapshot': {},
+  };
+  for (const [path, body] of Object.entries(forbidden)) {
+    expect(await call(path, body, token), path).toContain('permission denied');
+  }
+  expect(await call('kv/put', LEADER, token)).toContain('"revision"');
+  const wrong = { ...PATRONI_USER, password: 'wrong' };
+  expect(await call('auth/authenticate', wrong, '')).toContain('authentication failed');
+
+  const authorization = `Basic ${btoa(`${PATRONI_USER.name}:${PATRONI_USER.password}`)}`;
+  expect(await v2(learner, 'machines')).toContain('Insufficient credentials');
+  expect(await v2(learner, 'machines', { headers: { ...headers, authorization } })).toMatch(
+    /^http/,
+  );
+});
+
+it.each(['cutOff', 'fallBehind'] as const)(
+  'after %s, a learner gives Patroni nothing stale, and closes its connections',
+  async (fault) => {
+    const etcd = await withLearner();
+    const { first, learner } = etcd;
+    const elect = async (name: string) => {
+      await mustPost(first, 'kv/put', { ...LEADER, value: btoa(name) });
+      expect(await v2(first, `keys/leader?value=${name}`, { method: 'PUT' })).toContain(name);
+    };
+    await elect('old');
+    const watch = await post(learner, 'watch', { create_request: LEADER }, { headers });
+    const watched = watch.text().catch(() => 'closed');
+    await etcd[fault]();
+    await elect('new');
+    expect(await postText(learner, 'kv/range', READ)).toContain(btoa('old'));
+
+    const outcomes = await Promise.all([
+      watched,
+      ...CALLS.map(([path, body]) => outcomeOf(post(learner, path, body, { headers }))),
+      outcomeOf(post(learner, 'kv/range', READ, { headers })),
+      outcomeOf(post(learner, 'auth/authenticate', PATRONI_USER, { headers })),
+      v2(learner, 'keys/leader'),
+      v2(learner, 'machines'),
+    ]);
+    expect(outcomes).toEqual(outcomes.map(() => 'closed'));
+    expect(await outcomeOf(fetch(`${learner.url}/version`, { headers }))).toContain('etcdcluster');
+    expect(etcd.hasSnapshot()).toBe(false);
+
+    etcd.heal();
+    await expect.poll(() => postText(learner, 'kv/range', READ)).toContain(btoa('new'));
+    expect(await postText(learner, 'kv/range', READ, { headers })).toContain(btoa('new'));
+    expect(etcd.hasSnapshot()).toBe(fault === 'fallBehind');
+  },
+);
+
+it('a learner that catches up in time responds, and drops a write that Patroni has given up', async () => {
+  const { first, learner, cutOff, heal } = await withLearner();
+  const watch = await post(learner, 'watch', { create_request: LEADER }, { headers });
+  cutOff();
+  await mustPost(first, 'kv/put', { ...LEADER, value: btoa('new') });
+  const read = postText(learner, 'kv/range', READ, { headers });
+  // The watch's next read barrier begins during this wait.
+  const late = { ...LEADER, value: btoa('late') };
+  const abandoned = post(learner, 'kv/put', late, { headers, signal: AbortSignal.timeout(1500) });
+  await expect(abandoned).rejects.toMatchObject({ name: 'TimeoutError' });
+  heal();
+  expect(await read).toContain(btoa('new'));
+  // This write would follow the abandoned one in the log.
+  await mustPost(learner, 'kv/put', { key: btoa('next') }, { headers });
+  expect(await postText(first, 'kv/range', LEADER)).toContain(btoa('new'));
+
+  let events = '';
+  for await (const part of watch.body ?? []) {
+    events += Buffer.from(part);
+    if (events.includes('"events"')) break;
+  }
+  expect(events).toContain(btoa('new'));
+});
+
+it('a learner that is still joining closes the connections of Patroni, and tells others why', async () => {
+  const { learner, beginJoin } = await startVoters(1);
+  await beginJoin('--ext-join');
+  for (const [path, body] of CALLS) {
+    expect(await outcomeOf(post(learner, path, body, { headers })), path).toBe('closed');
+    expect(await outcomeOf(post(learner, path, body)), path).toContain('member is joining');
+  }
+  const version = await outcomeOf(fetch(`${learner.url}/version`, { headers }));
+  expect(version).toContain('member is joining');
+});
