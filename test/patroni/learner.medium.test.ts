@@ -136,15 +136,19 @@ it('a learner that catches up in time responds, and drops a write that Patroni h
   cutOff();
   await mustPost(first, 'kv/put', { ...LEADER, value: btoa('new') });
   const read = postText(learner, 'kv/range', READ, { headers });
-  // The watch's next read barrier begins during this wait.
   const late = { ...LEADER, value: btoa('late') };
-  const abandoned = post(learner, 'kv/put', late, { headers, signal: AbortSignal.timeout(1500) });
-  await expect(abandoned).rejects.toMatchObject({ name: 'TimeoutError' });
+  // The watch's next read barrier begins during this wait.
+  const signal = AbortSignal.timeout(1500);
+  await Promise.all([
+    expect(post(learner, 'kv/put', late, { headers, signal })).rejects.toThrow('timeout'),
+    expect(v2(learner, 'keys/late?value=1', { method: 'PUT', signal })).resolves.toBe('closed'),
+  ]);
   heal();
   expect(await read).toContain(btoa('new'));
-  // This write would follow the abandoned one in the log.
+  // This write would follow the abandoned ones in the log.
   await mustPost(learner, 'kv/put', { key: btoa('next') }, { headers });
   expect(await postText(first, 'kv/range', LEADER)).toContain(btoa('new'));
+  expect(await v2(first, 'keys/late')).toContain('Key not found');
 
   let events = '';
   for await (const part of watch.body ?? []) {

@@ -1,12 +1,13 @@
 // One node of real Patroni, whose program PATRONI can name. Needs root, to run as `postgres`.
 import { execFile, execFileSync } from 'node:child_process';
-import { chown, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { chown, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { onTestFinished } from 'vitest';
 import { freePort } from './ports.ts';
 import { Program } from './program.ts';
+import { poll } from './until.ts';
 
 const run = promisify(execFile);
 
@@ -44,7 +45,12 @@ export async function startPatroni(
   const program = process.env['PATRONI'] ?? 'patroni';
   const patroni = new Program([program, 'patroni.yml'], { user, cwd });
   onTestFinished(async () => {
-    await patroni.shutDown('SIGTERM', 30_000);
+    // PostgreSQL would outlive a Patroni that has to be killed, and keep its output open.
+    const stopped = patroni.shutDown('SIGTERM', 30_000);
+    await poll(() => !patroni.isRunning, 35_000);
+    const pid = await readFile(join(cwd, 'data/postmaster.pid'), 'utf8').catch(() => null);
+    if (pid !== null) process.kill(Number.parseInt(pid, 10), 'SIGQUIT');
+    await stopped;
     await rm(cwd, { recursive: true });
   });
   const ctl = async (...words: string[]): Promise<string> => {
