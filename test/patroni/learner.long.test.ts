@@ -93,7 +93,7 @@ it('Patroni and patronictl start and work if they reach only a learner', async (
   await etcd.addLearner();
   etcd.reachOnly([etcd.learner]);
   const node = await startPrimary(etcd, {
-    etcd3: { hosts: [etcd.hostOf(etcd.learner)], ...LOGIN },
+    etcd3: { hosts: [etcd.hostOf(etcd.learner)], use_proxies: true, ...LOGIN },
   });
   await node.ctl('edit-config', '--force', '--set=loop_wait=2');
   await node.keepsLeading();
