@@ -158,12 +158,15 @@ it('a learner that catches up in time responds, and drops a write that Patroni h
   expect(events).toContain(btoa('new'));
 });
 
-it('a learner that is still joining closes the connections of Patroni, and tells others why', async () => {
+it('a learner that is still joining closes the connections of an older Patroni, and tells others why', async () => {
   const { learner, beginJoin } = await startVoters(1);
   await beginJoin('--ext-join');
   for (const [path, body] of CALLS) {
     expect(await outcomeOf(post(learner, path, body, { headers })), path).toBe('closed');
-    expect(await outcomeOf(post(learner, path, body)), path).toContain('member is joining');
+    for (const other of [{}, { 'user-agent': 'Patroni/4.1.5 Python/3.13.1 Linux' }]) {
+      const outcome = await outcomeOf(post(learner, path, body, { headers: other }));
+      expect(outcome, path).toContain('member is joining');
+    }
   }
   const version = await outcomeOf(fetch(`${learner.url}/version`, { headers }));
   expect(version).toContain('member is joining');
