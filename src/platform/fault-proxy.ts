@@ -29,6 +29,8 @@ const QUEUED_CHUNKS_MAX = 4096;
 
 /** A TCP proxy that injects network faults. Its sockets do not keep the process alive. */
 export class FaultProxy {
+  /** Whether a client has ever connected, even if a fault refused it. */
+  wasUsed = false;
   readonly #clock: Clock;
   readonly #host: string;
   readonly #faults = new FaultSet<Rule>(() => this.#flush());
@@ -53,6 +55,7 @@ export class FaultProxy {
     const address = isUnix ? { path: url.address } : { host: url.host, port: Number(url.port) };
     const options = { allowHalfOpen: true, noDelay: true };
     const server = createServer(options, (client) => {
+      this.wasUsed = true;
       if (this.#faults.hit(isCut).length > 0) client.destroy();
       else this.#join(client, connect({ ...address, ...options }), target);
     });

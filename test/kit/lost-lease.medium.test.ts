@@ -3,10 +3,11 @@
 import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import { Etcd3 } from 'etcd3';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import type * as api from '../../src/index.ts';
 import { startCluster, startEtcd } from '../../src/index.ts';
 import { post } from '../support/post.ts';
+import { spyOnWarnings } from '../support/warnings.ts';
 
 // A thread needs the build.
 const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
@@ -100,15 +101,7 @@ describe('expireLeases() with options', () => {
 
 describe('advance() past the TTL of a lease', () => {
   const WARNING = expect.stringMatching(/TTL 60 s.*call expireLeases/);
-
-  function spyOnWarnings(): () => unknown[] {
-    const emit = vi.spyOn(process, 'emitWarning').mockReturnValue();
-    onTestFinished(() => emit.mockRestore());
-    return () =>
-      emit.mock.calls
-        .filter(([, options]) => Object(options).code === 'ETCD_NODE_HEALTHY_LEASE_EXPIRED')
-        .map(([text]) => text);
-  }
+  const CODE = 'ETCD_NODE_HEALTHY_LEASE_EXPIRED';
 
   async function scene() {
     const cluster = await startCluster(3, OPTIONS);
@@ -139,7 +132,7 @@ describe('advance() past the TTL of a lease', () => {
       },
     ],
   ])('expires it, and warns %i times if %s', async (count, _, prepare) => {
-    const warnings = spyOnWarnings();
+    const warnings = spyOnWarnings(CODE);
     const parts = await scene();
     await prepare(parts);
     await parts.cluster.advance('80s');
@@ -148,7 +141,7 @@ describe('advance() past the TTL of a lease', () => {
   });
 
   it("warns at a gateway client's next renewal, unless that is its first", async () => {
-    const warnings = spyOnWarnings();
+    const warnings = spyOnWarnings(CODE);
     await using etcd = await startEtcd(OPTIONS);
     const renew = async (ID: number) => (await post(etcd, 'lease/keepalive', { ID })).text();
     for (const ID of [7, 8]) await post(etcd, 'lease/grant', { ID, TTL: 60 });

@@ -16,3 +16,14 @@ it("the control API returns the test kit's first 100 warnings once, and stops co
   expect(state.takeWarnings()).toEqual({ warnings: [] });
   expect(process.listeners('warning')).not.toContain(listener);
 });
+
+it('hints are returned apart from the warnings, for which a released plugin can fail a test', () => {
+  using state = new ProcessState({});
+  const hints = ['SKIPPED_OUTAGE', 'BUSY_CLIENT'].map((name) => ({
+    code: `ETCD_NODE_${name}`,
+    message: name,
+  }));
+  for (const hint of hints) process.emit('warning', hint as never);
+  expect(state.takeWarnings()).toEqual({ warnings: [], hints });
+  expect(state.takeWarnings()).toEqual({ warnings: [] });
+});

@@ -1,14 +1,22 @@
 /** The routes that concern the server's process, and no store or cluster. */
 
 import type { ClusterOptions } from '../embed/cluster.ts';
-import { about, allOf, type Schema, TEXT } from '../embed/remote/schemas.ts';
+import { about, allOf, fields, type Schema, TEXT } from '../embed/remote/schemas.ts';
+import { HINTS } from '../embed/warnings.ts';
 
-/** The number of warnings kept until `takeWarnings`. Further ones are only printed. */
+/** The number of warnings, and of hints, kept until `takeWarnings`. Further ones are only printed. */
 const WARNINGS_MAX = 100;
+
+interface Warning {
+  readonly code: string;
+  readonly message: string;
+}
 
 export class ProcessState implements Disposable {
   readonly #defaults: ClusterOptions;
-  readonly #warnings: { code: string; message: string }[] = [];
+  readonly #warnings: Warning[] = [];
+  /** Hints have their own list, because released pytest plugins can fail a test for any warning. */
+  readonly #hints: Warning[] = [];
 
   constructor(defaults: ClusterOptions) {
     this.#defaults = defaults;
@@ -16,8 +24,9 @@ export class ProcessState implements Disposable {
   }
 
   readonly #keep = ({ code, message }: Error & { code?: string }): void => {
-    if (!code?.startsWith('ETCD_NODE_') || this.#warnings.length >= WARNINGS_MAX) return;
-    this.#warnings.push({ code, message });
+    if (!code?.startsWith('ETCD_NODE_')) return;
+    const list = HINTS.some((hint) => hint === code) ? this.#hints : this.#warnings;
+    if (list.length < WARNINGS_MAX) list.push({ code, message });
   };
 
   defaults(): object {
@@ -25,7 +34,8 @@ export class ProcessState implements Disposable {
   }
 
   takeWarnings(): object {
-    return { warnings: this.#warnings.splice(0) };
+    const hints = this.#hints.splice(0);
+    return { warnings: this.#warnings.splice(0), ...(hints.length > 0 && { hints }) };
   }
 
   [Symbol.dispose](): void {
@@ -42,6 +52,7 @@ interface ProcessRoute {
 }
 
 const WARNING = allOf({ code: about(TEXT, 'such as ETCD_NODE_SPARED_CALL'), message: TEXT });
+const WARNINGS: Schema = { type: 'array', items: WARNING };
 
 export const PROCESS_ROUTES: readonly ProcessRoute[] = [
   {
@@ -56,6 +67,12 @@ export const PROCESS_ROUTES: readonly ProcessRoute[] = [
     method: 'POST',
     name: 'takeWarnings',
     summary: `Return the kit's first ${WARNINGS_MAX} warnings since the last such request`,
-    response: allOf({ warnings: { type: 'array', items: WARNING } }),
+    response: fields(
+      {
+        warnings: WARNINGS,
+        hints: about(WARNINGS, 'the warnings that should fail no test, if any'),
+      },
+      ['warnings'],
+    ),
   },
 ];

@@ -27,6 +27,9 @@ export interface Detour {
   route(url: string): string | undefined;
 }
 
+/** Marks the calls of the clients whose timers follow manual time. */
+export const MANUAL_TIME_HEADER = 'etcd-node-manual-time';
+
 /** A client notices a closed connection within this many event loop turns, even through a link. */
 const DISCONNECT_TURNS = 16;
 
@@ -42,6 +45,8 @@ export async function disconnectsNoticed(): Promise<void> {
 }
 
 export class Clients {
+  /** Whether the timers of any of these clients follow manual time. */
+  followManualTime = false;
   readonly #leases = new Set<{ readonly id: bigint; readonly expire: () => void }>();
   readonly #resets = new Set<(error: ClientError) => void>();
   readonly #avoiders = new Set<(urls: readonly string[]) => void>();
@@ -58,6 +63,7 @@ export class Clients {
     shared: Time | null = null,
     detour?: Detour,
   ): EtcdClient {
+    this.followManualTime ||= shared !== null;
     const pause = detour?.pause ?? new Pause();
     const direct: OpenChannel = async (url, given) =>
       doubting(await systemRuntime.openChannel(url, given), () => this.#doubt);
@@ -150,8 +156,9 @@ function reportingTo(activity: Activity, open: OpenChannel): OpenChannel {
   };
 }
 
-/** Wraps a channel so that `activity` tracks each request until its response arrives. */
+/** Wraps a channel so that each request is marked, and `activity` tracks it until its response. */
 function reporting(inner: Channel, url: string, activity: Activity): Channel {
+  const mark = { [MANUAL_TIME_HEADER]: 'true' };
   return {
     get isConnected() {
       return inner.isConnected;
@@ -159,7 +166,8 @@ function reporting(inner: Channel, url: string, activity: Activity): Channel {
     connect: () => inner.connect().finally(activity.expect(`${url} connect`)),
     unary(path, request, metadata, resolve, reject) {
       const done = activity.expect(url, `/${path}`);
-      const cancel = inner.unary(path, request, metadata, both(done, resolve), both(done, reject));
+      const marked = { ...metadata, ...mark };
+      const cancel = inner.unary(path, request, marked, both(done, resolve), both(done, reject));
       return both(done, cancel);
     },
     stream(path, metadata, listener) {
@@ -168,7 +176,8 @@ function reporting(inner: Channel, url: string, activity: Activity): Channel {
         activity.note();
         for (const stop of awaited.splice(0)) stop();
       };
-      const stream = inner.stream(path, metadata, {
+      const marked = { ...metadata, ...mark };
+      const stream = inner.stream(path, marked, {
         message: both(done, (response) => listener.message(response)),
         end: both(done, (error) => listener.end(error)),
       });

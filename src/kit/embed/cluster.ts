@@ -361,6 +361,7 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
         await this.#dropHost(host);
         throw error;
       }
+      this.#group.outages.added(host);
       await this.#membersChanged();
       return this.#handle(host);
     });

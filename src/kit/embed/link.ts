@@ -212,6 +212,10 @@ export class Link extends ScopedCalls implements ClientLink {
     return this.#isClosed || this.#outages.size > 0;
   }
 
+  get wasUsed(): boolean {
+    return this.#proxy.wasUsed;
+  }
+
   get hasFault(): boolean {
     return this.#isClosed || this.#proxy.hasFault;
   }

@@ -9,6 +9,12 @@ export function warn(code: string, text: string): void {
   else standardQueue(STDERR).write(Buffer.from(`[${code}] Warning: ${text}\n`), () => undefined);
 }
 
+/**
+ * The codes of hints: warnings that a test may have missed something. They rest on a guess about
+ * the client, so no fixture turns them into errors.
+ */
+export const HINTS = ['ETCD_NODE_SKIPPED_OUTAGE', 'ETCD_NODE_BUSY_CLIENT'] as const;
+
 let hasWarnedOfDeviation = false;
 
 /**

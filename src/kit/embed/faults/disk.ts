@@ -37,6 +37,10 @@ export class DiskFaults {
     this.#clock = clock;
   }
 
+  get hasFault(): boolean {
+    return this.#faults.has((rule) => isSlow(rule) || rule.error !== undefined);
+  }
+
   /** Validates and injects a disk fault, which replaces any previous one. */
   set(fault: DiskFault): Fault {
     checkFields('disturbDisk()', fault, { delay: null, error: Object.keys(TEXTS) });

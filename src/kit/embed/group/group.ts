@@ -43,11 +43,12 @@ import { type Certificate, enableAuth, rootLogin, writeCertificate } from '../st
 import { withLocalClient } from '../state/local-client.ts';
 import { IdleLeases } from '../time/idle-leases.ts';
 import { openTime, type Time } from '../time/time.ts';
-import { warn } from '../warnings.ts';
+import { type HINTS, warn } from '../warnings.ts';
 import { HealthyLeases } from './healthy-leases.ts';
 import { Host } from './host.ts';
 import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
 import { ServerLogs } from './server-logs.ts';
+import { SkippedOutages } from './skipped-outages.ts';
 import { Stalls } from './stalls.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 
@@ -65,6 +66,7 @@ export class Group {
   readonly leases: LeaseHolders;
   readonly stalls: Stalls = new Stalls(this);
   readonly healthyLeases: HealthyLeases = new HealthyLeases(this);
+  readonly outages: SkippedOutages = new SkippedOutages(this);
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
   readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
@@ -92,7 +94,7 @@ export class Group {
     this.plan = plan;
     this.isCluster = isCluster;
     this.logs = new ServerLogs(plan);
-    this.time = openTime(kit.time);
+    this.time = openTime(kit.time, (waitedMs) => this.outages.check(waitedMs));
     this.calls = new Interceptor(new Journal(this.time.clock, kit.callLogSize));
     this.leases = new LeaseHolders(
       this.time.clock,
@@ -118,6 +120,10 @@ export class Group {
   get orderSeed(): number | null {
     const { extBehaveAs, extOrderSeed = 0 } = this.plan.settings;
     return extBehaveAs === '3.7' ? extOrderSeed : null;
+  }
+
+  get links(): Iterable<Link> {
+    return this.#links.keys();
   }
 
   /** Returns the group's temporary directory, which is created on demand and removed on close. */
@@ -147,6 +153,7 @@ export class Group {
           this.plan.isInMemory || this.hosts.every(({ latest }) => !latest?.replica.restarted);
         await this.time.during(this.#provision());
       });
+      this.outages.start();
     } catch (error) {
       await this.close();
       // Delete the data, so that the next start does not mistake a partial seed for existing data.
@@ -272,6 +279,15 @@ export class Group {
   /** Emits a warning, and adds it to the call log. */
   warn(code: string, text: string): void {
     this.calls.log.note('warning', text);
+    this.#emit(code, text);
+  }
+
+  /** Emits a hint. It stays out of the call log, because a test may compare that log's entries. */
+  hint(code: (typeof HINTS)[number], text: string): void {
+    this.#emit(code, text);
+  }
+
+  #emit(code: string, text: string): void {
     warn(code, `etcd at ${this.hosts[0]?.clientUrls[0]}: ${text}`);
   }
 
@@ -371,6 +387,7 @@ export class Group {
     this.#abortCalls('etcd was reset');
     this.heal();
     await this.exclusively(async () => {
+      this.outages.stop();
       const stopped = this.#stopAll();
       this.clients.reset();
       for (const link of this.#links.keys()) link.reset();
@@ -381,6 +398,7 @@ export class Group {
       this.calls.log.note('state', 'reset()');
       await this.#withoutWrites(() => this.#boot().then(() => this.#provision()));
     });
+    this.outages.start();
   }
 
   checkResettable(): void {
@@ -520,6 +538,7 @@ export class Group {
   }
 
   close(): Promise<void> {
+    this.outages.stop();
     this.#abortCalls('etcd was closed');
     // Clear the faults, because one may be blocking an operation that `close` must wait for.
     if (this.#pending > 0) this.heal();

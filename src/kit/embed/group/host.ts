@@ -45,6 +45,10 @@ export interface Surroundings {
   readonly logs: ServerLogs;
   readonly leases: LeaseHolders;
   readonly healthyLeases: { check(lease: LeaseView): void };
+  readonly outages: {
+    connected(): void;
+    gate(inner: RpcGate, linkOf: (caller: Caller) => Link | null): RpcGate;
+  };
   /** Returns the link, if any, behind the connection from `address` to one of `listenUrls`. */
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
@@ -116,7 +120,7 @@ export class Host {
   /** Binds the ports ahead of `start`, because a new cluster's members need each other's URLs. */
   async listen(): Promise<void> {
     await this.#stopped;
-    const { plan, time, network, isCluster, logs } = this.#around;
+    const { plan, time, network, isCluster, logs, outages } = this.#around;
     this.disk.hasFailed = false;
     if (plan.kit.ports !== undefined) {
       this.configure({ listenClientUrls: await this.ports.assign(this.listenUrls) });
@@ -136,7 +140,10 @@ export class Host {
       aroundRequest: network.requests(this),
       wrapDisk: this.disk.over,
       before: (gate) => this.#intercept(this.writes.gate(gate)),
-      onClient: (socket) => this.pause.silence(socket),
+      onClient: (socket) => {
+        this.pause.silence(socket);
+        outages.connected();
+      },
       onRunning: (member) => {
         run.member = member;
         this.latest = member;
@@ -179,7 +186,9 @@ export class Host {
     });
     const onHeld = (caller: Caller): void => void linksAtPause.set(caller, callersLink(caller));
     const paused = pause.gate(intercepted, onHeld);
-    return this.#around.time.throttle?.gate(paused, onHeld) ?? paused;
+    const { outages, time } = this.#around;
+    if (time.throttle === null) return paused;
+    return outages.gate(time.throttle.gate(paused, onHeld), callersLink);
   }
 
   /** Records the start in the call log, and from then on each election won and lease expired. */

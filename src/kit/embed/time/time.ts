@@ -39,8 +39,14 @@ export interface Time {
   advance(duration: string | number): Promise<void>;
 }
 
-export function openTime(time: 'real' | 'manual' = 'real'): Time {
-  return time === 'manual' ? new ManualTime() : realTime;
+/**
+ * Is called after each step of manual time. `waitedMs` is null in `advance`, and in `during` the
+ * manual time that has passed since its work began.
+ */
+type OnStep = (waitedMs: number | null) => void;
+
+export function openTime(time: 'real' | 'manual' = 'real', onStep: OnStep = () => undefined): Time {
+  return time === 'manual' ? new ManualTime(onStep) : realTime;
 }
 
 const realTime: Time = {
@@ -97,6 +103,7 @@ class ManualTime implements Time {
    */
   #isAdvancing = (): boolean => false;
   readonly #driver = new Exclusive();
+  readonly #onStep: OnStep;
   /**
    * `#idleMs` sums the real time of past idle periods, in which `#advanceBy` was not running.
    * `#idleSinceMs` is the start of the current idle period, or null during an advance.
@@ -104,7 +111,8 @@ class ManualTime implements Time {
   #idleMs = 0;
   #idleSinceMs: number | null = systemClock.monotonic();
 
-  constructor() {
+  constructor(onStep: OnStep) {
+    this.#onStep = onStep;
     const epochMs = memberClock.now();
     const monotonic = (): number => this.#timeline.nowMs;
     const clientMs = (): number => monotonic() + Math.floor(this.#idleMs + this.#currentIdleMs());
@@ -141,9 +149,11 @@ class ManualTime implements Time {
       isDone = true;
     };
     work.then(end, end);
+    const sinceMs = this.#timeline.nowMs;
+    const onStep = (): void => this.#onStep(this.#timeline.nowMs - sinceMs);
     const autoAdvance = async (): Promise<T> => {
       while (!isDone) {
-        await this.#advanceBy(AUTO_ADVANCE_MS, 0, () => isDone);
+        await this.#advanceBy(AUTO_ADVANCE_MS, 0, () => isDone, onStep);
         await new Promise<void>((resolve) => after(memberClock, 1, resolve));
       }
       return work;
@@ -154,10 +164,11 @@ class ManualTime implements Time {
   async advance(duration: string | number): Promise<void> {
     const ms = millisecondsOf(duration, 'advance');
     const leapMs = Math.min(Math.max(ms / LEAPS, LEAP_MS_MIN), LEAP_MS_MAX);
-    await keepingAlive(this.#advanceBy(ms, leapMs, () => false));
+    const onStep = (): void => this.#onStep(null);
+    await keepingAlive(this.#advanceBy(ms, leapMs, () => false, onStep));
   }
 
-  #advanceBy(ms: number, leapMs: number, isDone: () => boolean): Promise<void> {
+  #advanceBy(ms: number, leapMs: number, isDone: () => boolean, onStep: () => void): Promise<void> {
     return this.#driver.run(async () => {
       this.#idleMs += this.#currentIdleMs();
       this.#idleSinceMs = null;
@@ -168,6 +179,7 @@ class ManualTime implements Time {
         const untilMs = this.#timeline.nowMs + ms;
         while (this.#timeline.nowMs < untilMs && !isDone()) {
           await this.#step(untilMs, leapMs, isDone);
+          onStep();
         }
       } finally {
         this.#idleSinceMs = systemClock.monotonic();

@@ -1,0 +1,116 @@
+/**
+ * Warns when manual time passes during a fault or an election. A service that runs in real time makes
+ * few calls meanwhile, or none, so it may pass a test that it would fail against etcd.
+ *
+ * The kit cannot see which URLs a client knows. So a fault of any member concerns every client, and
+ * only the fault of a link is limited to the clients of that link.
+ */
+
+import type { Caller } from '../../../server/calls/access.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+import { type Clients, MANUAL_TIME_HEADER } from '../clients.ts';
+import type { Link } from '../link.ts';
+import type { Host, Surroundings } from './host.ts';
+import { leaderOf } from './quorum.ts';
+
+type Watched = Pick<Surroundings, 'calls' | 'network' | 'plan'> & {
+  readonly hosts: readonly Host[];
+  readonly links: Iterable<Link>;
+  readonly clients: Clients;
+  hint(code: 'ETCD_NODE_SKIPPED_OUTAGE', text: string): void;
+};
+
+export class SkippedOutages {
+  readonly #group: Watched;
+  #isWatching = false;
+  #hasRealTimeClient = false;
+  readonly #realTimeLinks = new WeakSet<Link>();
+  /** The members that a client may know, including those that have been removed since. */
+  #members = new Set<Host>();
+
+  constructor(group: Watched) {
+    this.#group = group;
+  }
+
+  /** Starts watching. It stops after one warning, until the next `start`. */
+  start(): void {
+    this.#isWatching = true;
+    this.#members = new Set(this.#group.hosts);
+  }
+
+  stop(): void {
+    this.#isWatching = false;
+  }
+
+  added(host: Host): void {
+    this.#members.add(host);
+  }
+
+  /**
+   * Notes a client's connection, which reveals a client that is idle or uses the v2 API. If some
+   * clients follow manual time, the connection may be theirs, and only the calls tell them apart.
+   */
+  connected(): void {
+    this.#hasRealTimeClient ||= !this.#group.clients.followManualTime;
+  }
+
+  /** Wraps `inner` to note the calls of clients that run in real time. */
+  gate(inner: RpcGate, linkOf: (caller: Caller) => Link | null): RpcGate {
+    const noted = (caller: Caller): Caller => {
+      if (caller.metadata(MANUAL_TIME_HEADER) !== null) return caller;
+      this.#hasRealTimeClient = true;
+      const link = linkOf(caller);
+      if (link !== null) this.#realTimeLinks.add(link);
+      return caller;
+    };
+    return {
+      ...inner,
+      unary: (method, request, caller) => inner.unary(method, request, noted(caller)),
+      stream: (method, caller, output) => inner.stream(method, noted(caller), output),
+    };
+  }
+
+  /**
+   * Checks a step of manual time. `waitedMs` is null in `advance`, and otherwise the time that an
+   * operation of the kit has taken so far. Any operation may take a few steps while the members
+   * work, so only a wait that approaches the length of an election counts.
+   */
+  check(waitedMs: number | null): void {
+    const { electionTimeout = 1000 } = this.#group.plan.settings;
+    if (!this.#isWatching || (waitedMs !== null && waitedMs < electionTimeout / 2)) return;
+    const [outage] = this.#outages();
+    if (outage === undefined) return;
+    this.stop();
+    this.#group.hint(
+      'ETCD_NODE_SKIPPED_OUTAGE',
+      `manual time passed while ${outage}. A client that runs in real time may have missed this ` +
+        "outage, so a service that cannot survive it may pass. Test faults with time: 'real', and " +
+        'call expireLeases() instead of waiting for a TTL',
+    );
+  }
+
+  /** Describes whatever a client that runs in real time could meet now. */
+  *#outages(): Iterable<string> {
+    const { calls, clients, links, network } = this.#group;
+    const exposed = [...links].filter(
+      (link) => this.#realTimeLinks.has(link) || (link.wasUsed && !clients.followManualTime),
+    );
+    for (const { hasFault, name } of exposed) if (hasFault) yield `${name} had a fault`;
+    if (!this.#hasRealTimeClient) return;
+    for (const { rule } of calls.rules.active) {
+      const { link } = rule.scope;
+      const applies = link === undefined || exposed.some(({ name }) => name === link);
+      if (applies) yield `${rule.text} was active`;
+    }
+    if (leaderOf(this.#group) === undefined) yield 'etcd had no leader';
+    for (const { disk, name, pause, running } of this.#members) {
+      if (running === null) yield `${name} was down`;
+      if (pause.isPaused) yield `${name} was paused`;
+      if (disk.hasFault) yield `the disk of ${name} had a fault`;
+    }
+    // The members' own traffic hits every network fault that has an effect on them.
+    for (const { hits, rule } of network.faults.active) {
+      if (hits > 0 || rule.clientsOf !== undefined) yield "the members' network had a fault";
+    }
+  }
+}

@@ -1,0 +1,201 @@
+/** Manual time may skip a TTL, but it warns when it skips an outage under a client in real time. */
+
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { must } from '../../src/base/assert.ts';
+import { type ClientLink, connect, startCluster, startEtcd } from '../../src/index.ts';
+import type { Objects, OPERATIONS } from '../../src/kit/embed/remote/operations.ts';
+import { mustPost } from '../support/post.ts';
+import { spyOnWarnings } from '../support/warnings.ts';
+
+const CODE = 'ETCD_NODE_SKIPPED_OUTAGE';
+const OPTIONS = { behaveAs: '3.7', time: 'manual', keepLog: true } as const;
+
+type Server = Objects['member' | 'cluster'];
+type Cluster = Objects['cluster'];
+/** The outage that the warning names after the operation and an advance, or null for no warning. */
+type Row<Target> = readonly [outage: string | null, operate: (target: Target) => unknown];
+type Rows<K extends 'member' | 'cluster' | 'link'> = Record<
+  keyof (typeof OPERATIONS)[K],
+  Row<Objects[K]>
+>;
+
+async function followerOf(cluster: Pick<Cluster, 'leader' | 'names'>): Promise<string> {
+  const { name } = await cluster.leader();
+  return must(
+    cluster.names.find((other) => other !== name),
+    'a follower',
+  );
+}
+
+/** Starts another library's client, which holds the key `leased`. */
+async function startService({ clientUrls }: Pick<ClientLink, 'clientUrls'>): Promise<void> {
+  const client = connect(clientUrls);
+  onTestFinished(() => client.close());
+  await client.put('leased', '', { lease: await client.lease(600, { keepAlive: false }) });
+}
+
+const CALL_CONTROLS = {
+  fail: ['fail\\(.* was active', (target) => target.fail({ times: 1000 })],
+  hold: ['hold\\(.* was active', (target) => target.hold({ method: 'put' })],
+  calls: [null, (target) => target.calls()],
+  waitForCall: [null, (target) => target.waitForCall()],
+  callLog: [null, (target) => target.callLog()],
+  expireLeases: [null, (target) => target.expireLeases({ key: 'leased' })],
+  heal: [null, (target) => target.heal()],
+} satisfies Record<string, Row<Server | ClientLink>>;
+
+const SHARED = {
+  ...CALL_CONTROLS,
+  advance: [null, (server) => server.advance('11m')],
+  link: [null, (server) => server.link()],
+  reset: [null, (server) => server.reset()],
+  serverLog: [null, (server) => server.serverLog()],
+  checkpoint: [null, (server) => server.checkpoint()],
+  rewind: [null, async (server) => server.rewind(await server.checkpoint())],
+  dump: [null, (server) => server.dump()],
+  history: [null, (server) => server.history('leased')],
+  diff: [null, (server) => server.diff(1)],
+  beginTest: [null, (server) => server.beginTest()],
+  endTest: [null, (server) => server.endTest()],
+  close: [null, (server) => server.close()],
+} satisfies Record<string, Row<Server>>;
+
+const MEMBER: Rows<'member'> = {
+  ...SHARED,
+  disturbDisk: ['the disk of default had a fault', (etcd) => etcd.disturbDisk({ error: 'EIO' })],
+  pause: ['etcd had no leader', (etcd) => etcd.pause()],
+  stop: ['etcd had no leader', (etcd) => etcd.stop()],
+  crash: ['etcd had no leader', (etcd) => etcd.crash()],
+  restart: [null, (etcd) => etcd.restart()],
+  fork: [null, async (etcd) => (await etcd.fork()).close()],
+  expiredLeases: [null, (etcd) => etcd.expiredLeases([1n])],
+  checkResettable: [null, (etcd) => etcd.checkResettable()],
+};
+
+const NETWORK = "the members' network had a fault";
+const CLUSTER: Rows<'cluster'> = {
+  ...SHARED,
+  leader: [null, (cluster) => cluster.leader()],
+  stop: ['m\\d was down', async (cluster) => cluster.stop(await followerOf(cluster))],
+  crash: ['m\\d was down', async (cluster) => cluster.crash(await followerOf(cluster))],
+  restart: [null, async (cluster) => cluster.restart(await followerOf(cluster))],
+  addMember: [null, (cluster) => cluster.addMember()],
+  removeMember: ['m4 was down', async (c) => c.removeMember((await c.addMember()).name)],
+  partition: ['etcd had no leader', (cluster) => cluster.partition(['m1'], ['m2'], ['m3'])],
+  isolate: [NETWORK, async (cluster) => cluster.isolate(await followerOf(cluster))],
+  disturb: [
+    NETWORK,
+    async (c) => c.disturb((await c.leader()).name, await followerOf(c), { delay: '20ms' }),
+  ],
+  disturbDisk: ['the disk of m1 had a fault', (c) => c.disturbDisk('m1', { delay: '2s' })],
+  pause: ['m\\d was paused', async (cluster) => cluster.pause(await followerOf(cluster))],
+};
+
+const LINK: Rows<'link'> = {
+  ...CALL_CONTROLS,
+  cut: ['link1 had a fault', (link) => link.cut()],
+  delay: ['link1 had a fault', (link) => link.delay('2s')],
+  blackHole: ['link1 had a fault', (link) => link.blackHole()],
+  silenceConnections: ['link1 had a fault', (link) => link.silenceConnections()],
+  close: [null, (link) => link.close()],
+};
+
+describe.each([
+  ['member', MEMBER],
+  ['cluster', CLUSTER],
+  ['link', LINK],
+] as const)('an advance after an operation of a %s', (kind, table) => {
+  const rows = Object.entries(table).map(([name, [outage, operate]]) => [name, outage, operate]);
+
+  it.each(rows)('%s: warns of %s', async (name, outage, operate) => {
+    const warnings = spyOnWarnings(CODE);
+    await using server = await (kind === 'cluster' ? startCluster(3, OPTIONS) : startEtcd(OPTIONS));
+    const target = kind === 'link' ? await server.link() : server;
+    await startService(target);
+    await operate(target);
+    if (name !== 'close' || kind === 'link') {
+      await server.advance('200ms');
+      await server.advance('2s');
+    }
+    const warning = expect.stringMatching(`passed while \\S*${outage}\\..*time: 'real'`);
+    expect(warnings()).toEqual(outage === null ? [] : [warning]);
+  });
+});
+
+describe('an election that leader() skips', () => {
+  type Client = (cluster: Awaited<ReturnType<typeof startCluster>>) => unknown;
+  const put: Client = ({ client }) => client.put('a', '1');
+  const manual = { clientTime: 'manual' } as const;
+
+  it.each<[number, string, object, Client]>([
+    [1, "another library's client", {}, startService],
+    [1, "the kit's client", {}, put],
+    [1, 'a client of the gateway', {}, (c) => mustPost(c, 'kv/put', { key: 'YQ==' })],
+    [1, 'a health check', {}, async (c) => (await fetch(`${c.clientUrls[0]}/health`)).text()],
+    [1, 'a client beside those in manual time', manual, startService],
+    [0, 'clients in manual time', manual, async (c) => c.client.lock('job', { ttl: 60 })],
+    [0, 'no client', {}, () => undefined],
+    [0, 'a client of a cluster in real time', { time: 'real' }, put],
+  ])('causes %i warnings with %s', async (count, _, options, startClient) => {
+    const warnings = spyOnWarnings(CODE);
+    await using cluster = await startCluster(3, { ...OPTIONS, ...options });
+    await startClient(cluster);
+    await cluster.crash((await cluster.leader()).name);
+    await cluster.leader();
+    expect(warnings()).toEqual(Array(count).fill(expect.stringContaining('had no leader')));
+    expect(cluster.callLog().text).not.toContain('manual time passed');
+  });
+
+  it('causes one warning between two resets', async () => {
+    const warnings = spyOnWarnings(CODE);
+    await using cluster = await startCluster(3, OPTIONS);
+    await put(cluster);
+    for (const count of [1, 2]) {
+      for (let election = 0; election < 2; election++) {
+        using _ = cluster.isolate((await cluster.leader()).name);
+        await cluster.leader();
+      }
+      await cluster.reset();
+      expect(warnings()).toHaveLength(count);
+    }
+  });
+});
+
+it('warns of a link that was cut before its client could connect', async () => {
+  const warnings = spyOnWarnings(CODE);
+  await using etcd = await startEtcd(OPTIONS);
+  const link = await etcd.link();
+  link.cut();
+  await expect(fetch(`${link.clientUrls[0]}/health`)).rejects.toThrow();
+  await etcd.advance('1s');
+  expect(warnings()).toHaveLength(1);
+});
+
+it('gives no warning for faults that have ended, have no effect, or spare such clients', async () => {
+  const warnings = spyOnWarnings(CODE);
+  await using cluster = await startCluster(3, OPTIONS);
+  const service = await cluster.link();
+  await startService(service);
+
+  service.blackHole();
+  await service.expireLeases();
+  service.heal();
+  const follower = await followerOf(cluster);
+  await cluster.crash(follower);
+  for (let i = 0; i < 30; i++) await cluster.dump();
+  await cluster.restart(follower);
+  cluster.fail({ method: 'compact' });
+  await expect(cluster.client.compact(1)).rejects.toThrow('made to fail');
+
+  cluster.disturbDisk('m1');
+  cluster.disturb('m1', 'm2', {});
+  cluster.partition(cluster.names);
+  (await cluster.link()).cut();
+  const follows = await cluster.link({ clientTime: 'manual' });
+  await follows.client.put('a', '1');
+  follows.blackHole();
+  follows.fail();
+
+  await cluster.advance('1m');
+  expect(warnings()).toEqual([]);
+});
