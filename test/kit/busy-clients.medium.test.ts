@@ -3,8 +3,10 @@
  * a pause. The bound is a number of their calls, so it does not depend on the machine's speed.
  */
 
+import { once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
-import { describe, expect, it } from 'vitest';
+import { Etcd3 } from 'etcd3';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import {
   type ClientLink,
   connect,
@@ -16,11 +18,13 @@ import {
   startEtcd,
 } from '../../src/index.ts';
 import { type Kind, type Objects, OPERATIONS } from '../../src/kit/embed/remote/operations.ts';
+import { spyOnWarnings } from '../support/warnings.ts';
 
 /** Each loop stops after this many calls, which ends an operation that waits for it. */
 const CALLS_MAX = 1500;
 /** In real time, a fast machine makes many more calls during one election. */
 const REAL_TIME_CALLS_MAX = 50_000;
+const BUSY = 'ETCD_NODE_BUSY_CLIENT';
 
 type Server = Objects['member' | 'cluster'];
 type Call = () => Promise<unknown>;
@@ -234,10 +238,56 @@ it('manual time waits for 190 calls in sequence, and for a burst of 1 000', asyn
   await work;
 });
 
-it('advance() ends beside a loop that bypasses the client port', async () => {
+describe("advance() past a lease's expiry, after which a standby claims its jobs in turn,", () => {
+  it.each([
+    ['waits for', 1900, []],
+    ['warns once that it does not wait for', 3000, [expect.stringContaining('stopped waiting')]],
+  ])('%s %i jobs', async (_, jobs, expected) => {
+    const warnings = spyOnWarnings(BUSY);
+    await using etcd = await startEtcd({ behaveAs: '3.7', time: 'manual' });
+    const client = new Etcd3({ hosts: [...etcd.clientUrls] });
+    onTestFinished(() => client.close());
+    await client.lease(5, { autoKeepAlive: false }).put('leader').value('');
+    const watcher = await client.watch().key('leader').create();
+    let claimed = 0;
+    const takeover = once(watcher, 'delete').then(async () => {
+      for (; claimed < jobs; claimed++) await client.put(`jobs/${claimed}`).value('');
+    });
+
+    await etcd.advance('30s');
+    expect([claimed === jobs, warnings()]).toEqual([expected.length === 0, expected]);
+    await etcd.advance('1s');
+    expect(warnings()).toEqual(expected);
+    await takeover;
+    await watcher.cancel();
+  });
+});
+
+it('advance() waits for an endless writer once, and for a chain again after that has ended', async () => {
+  spyOnWarnings(BUSY);
+  await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
+  const put = () => etcd.client.put('a', '');
+  const advances = async () => {
+    for (let i = 0; i < 10; i++) await etcd.advance('1s');
+  };
+  await beside([put], advances, 3000);
+  await etcd.advance('1s');
+
+  let calls = 0;
+  const chain = (async () => {
+    for (; calls < 300; calls++) await put();
+  })();
+  await etcd.advance('1s');
+  expect(calls).toBe(300);
+  await chain;
+});
+
+it('advance() ends beside a loop that bypasses the client port, and warns of it', async () => {
+  const warnings = spyOnWarnings(BUSY);
   await using etcd = await startEtcd({ time: 'manual' });
   const grant = async () => etcd.services.lease.leaseGrant({ id: 0n, ttl: 600 } as never);
   expect(await beside([grant], () => etcd.advance('12s'), 20_000)).toEqual([]);
+  expect(warnings()).toHaveLength(1);
 });
 
 it("reset() writes the seed although a client's write arrives first", async () => {

@@ -79,6 +79,9 @@ export class Group {
     () => this.leases.ids,
     (text) => this.warn('ETCD_NODE_UNRENEWED_LEASE', text),
   );
+  readonly #hinted = new Set<string>();
+  /** Whether the last advance left a client calling. The next one then waits only briefly for it. */
+  #hasBusyClient = false;
   #pending = 0;
   #linksOpened = 0;
   #tempDir: string | null = null;
@@ -282,9 +285,13 @@ export class Group {
     this.#emit(code, text);
   }
 
-  /** Emits a hint. It stays out of the call log, because a test may compare that log's entries. */
+  /**
+   * Emits a hint, once between two resets. It stays out of the call log, because a test may compare
+   * that log's entries.
+   */
   hint(code: (typeof HINTS)[number], text: string): void {
-    this.#emit(code, text);
+    if (!this.#hinted.has(code)) this.#emit(code, text);
+    this.#hinted.add(code);
   }
 
   #emit(code: string, text: string): void {
@@ -394,6 +401,8 @@ export class Group {
       await stopped;
       await this.#wipe();
       this.leases.clear();
+      this.#hinted.clear();
+      this.#hasBusyClient = false;
       this.calls.log.clear();
       this.calls.log.note('state', 'reset()');
       await this.#withoutWrites(() => this.#boot().then(() => this.#provision()));
@@ -428,7 +437,15 @@ export class Group {
     this.checkOpen();
     this.calls.log.note('state', operationText({}, 'advance', String(duration)));
     this.healthyLeases.rearm();
-    await this.idleLeases.during(this.time.advance(duration));
+    const ending = await this.idleLeases.during(this.time.advance(duration, !this.#hasBusyClient));
+    this.#hasBusyClient = ending === 'busy';
+    if (this.#hasBusyClient) {
+      this.hint(
+        'ETCD_NODE_BUSY_CLIENT',
+        'advance() stopped waiting for a client that is still calling. It waits for etcd, and not ' +
+          "for your service: wait for the service's own result before you check what it has done",
+      );
+    }
     this.clients.expire(this.expiredLeases(this.clients.leaseIds));
   }
 

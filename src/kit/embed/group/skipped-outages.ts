@@ -32,7 +32,7 @@ export class SkippedOutages {
     this.#group = group;
   }
 
-  /** Starts watching. It stops after one warning, until the next `start`. */
+  /** Starts watching, once the members have had their first election. */
   start(): void {
     this.#isWatching = true;
     this.#members = new Set(this.#group.hosts);
@@ -80,7 +80,6 @@ export class SkippedOutages {
     if (!this.#isWatching || (waitedMs !== null && waitedMs < electionTimeout / 2)) return;
     const [outage] = this.#outages();
     if (outage === undefined) return;
-    this.stop();
     this.#group.hint(
       'ETCD_NODE_SKIPPED_OUTAGE',
       `manual time passed while ${outage}. A client that runs in real time may have missed this ` +

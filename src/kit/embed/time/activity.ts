@@ -43,6 +43,11 @@ export class Activity {
     return this.#turn;
   }
 
+  /** Whether `settled` has stopped waiting, and the members have not been idle since. */
+  get hasGivenUp(): boolean {
+    return this.#busyTurnsMax === STILL_BUSY_TURNS_MAX;
+  }
+
   note(): void {
     this.#events++;
   }

@@ -75,10 +75,10 @@ export class IdleLeases {
   }
 
   /** Suspends the check until `advance` settles, and resets the idle time of every lease. */
-  async during(advance: Promise<void>): Promise<void> {
+  during<T>(advance: Promise<T>): Promise<T> {
     this.#advances++;
     this.#idleMs.clear();
-    await advance.finally(() => this.#advances--);
+    return advance.finally(() => this.#advances--);
   }
 
   /**

@@ -13,6 +13,11 @@ import { Pause } from '../faults/pause.ts';
  * takes few turns, so it finishes before time moves on.
  */
 const TURNS_MAX = 200;
+/**
+ * A patient advance also waits for this many requests in one step, so that a long chain of calls can
+ * end. A limit on turns would let the cost of endless loops grow with their number.
+ */
+const PATIENT_REQUESTS_MAX = 2000;
 /** After that, a method is busy if it has had more than this many requests in the step. */
 const REQUESTS_MAX = 10;
 
@@ -29,6 +34,9 @@ export class Throttle {
   /** The number of turns of this step that had a request, and the last of them. */
   #turns = 0;
   #lastTurn = -1;
+  #requests = 0;
+  /** It ends when a method becomes busy, so that an endless loop is waited for only once. */
+  #isPatient = false;
 
   /** `turn` numbers the event loop turns of an advance. */
   constructor(isAdvancing: () => boolean, turn: () => number) {
@@ -36,9 +44,20 @@ export class Throttle {
     this.#turn = turn;
   }
 
+  /** Whether any request waits for the next step. */
+  get isHolding(): boolean {
+    return [...this.#byPath.values()].some(({ pause }) => pause.isPaused);
+  }
+
   /** Whether requests of the method with this gRPC path wait for the next step. */
   holds(path: string): boolean {
     return this.#byPath.get(path)?.pause.isPaused === true;
+  }
+
+  /** Prepares for an advance. A patient one forgets which methods were busy. */
+  begin(isPatient: boolean): void {
+    this.#isPatient = isPatient;
+    if (isPatient) for (const traffic of this.#byPath.values()) traffic.isBusy = false;
   }
 
   /** Wraps `inner`. `onHeld` gets each unary call that has to wait. */
@@ -77,6 +96,7 @@ export class Throttle {
   /** Executes the waiting requests. */
   release(): void {
     this.#turns = 0;
+    this.#requests = 0;
     for (const traffic of this.#byPath.values()) {
       traffic.requests = 0;
       traffic.pause.clear();
@@ -88,8 +108,11 @@ export class Throttle {
     if (this.#lastTurn !== this.#turn()) this.#turns++;
     this.#lastTurn = this.#turn();
     traffic.requests++;
+    if (++this.#requests <= PATIENT_REQUESTS_MAX && this.#isPatient) return;
     traffic.isBusy ||= this.#turns > TURNS_MAX && traffic.requests > REQUESTS_MAX;
-    if (traffic.isBusy) traffic.pause.begin();
+    if (!traffic.isBusy) return;
+    this.#isPatient = false;
+    traffic.pause.begin();
   }
 
   #trafficOf(path: string): Traffic {

@@ -14,6 +14,8 @@ export interface DelayClock extends Clock {
   readonly isManual: boolean;
 }
 
+type Ending = 'idle' | 'busy';
+
 export interface Time {
   /**
    * The members' clock. A long advance fires its timers late and in batches, which members
@@ -35,8 +37,12 @@ export interface Time {
   readonly throttle: Throttle | null;
   /** Keeps the process alive, and keeps manual time advancing, until `work` has settled. */
   during<T>(work: Promise<T>): Promise<T>;
-  /** Advances manual time, and resolves once the timers that became due have run. */
-  advance(duration: string | number): Promise<void>;
+  /**
+   * Advances manual time, and resolves once the timers that became due have run. The result is
+   * `busy` if it has stopped waiting for a client that still calls without a pause. With
+   * `isPatient`, it waits much longer for such a client.
+   */
+  advance(duration: string | number, isPatient?: boolean): Promise<Ending>;
 }
 
 /**
@@ -77,6 +83,14 @@ const AUTO_ADVANCE_MS = 50;
 const IDLE_CHECKS = 10;
 /** A member's internal wait (`everyAtWork`) of up to this length ends at once during an advance. */
 const WORK_WAIT_MS_MAX = 100;
+
+/** How `advance` or `during` moves manual time. */
+interface Pace {
+  readonly leapMs: number;
+  readonly isPatient: boolean;
+  isDone(): boolean;
+  onStep(): void;
+}
 
 interface ExactTimer {
   remainingMs(): number;
@@ -150,10 +164,15 @@ class ManualTime implements Time {
     };
     work.then(end, end);
     const sinceMs = this.#timeline.nowMs;
-    const onStep = (): void => this.#onStep(this.#timeline.nowMs - sinceMs);
+    const pace: Pace = {
+      leapMs: 0,
+      isPatient: false,
+      isDone: () => isDone,
+      onStep: () => this.#onStep(this.#timeline.nowMs - sinceMs),
+    };
     const autoAdvance = async (): Promise<T> => {
       while (!isDone) {
-        await this.#advanceBy(AUTO_ADVANCE_MS, 0, () => isDone, onStep);
+        await this.#advanceBy(AUTO_ADVANCE_MS, pace);
         await new Promise<void>((resolve) => after(memberClock, 1, resolve));
       }
       return work;
@@ -161,18 +180,19 @@ class ManualTime implements Time {
     return keepingAlive(Promise.race([work, autoAdvance()]));
   }
 
-  async advance(duration: string | number): Promise<void> {
+  async advance(duration: string | number, isPatient = false): Promise<Ending> {
     const ms = millisecondsOf(duration, 'advance');
     const leapMs = Math.min(Math.max(ms / LEAPS, LEAP_MS_MIN), LEAP_MS_MAX);
-    const onStep = (): void => this.#onStep(null);
-    await keepingAlive(this.#advanceBy(ms, leapMs, () => false, onStep));
+    const pace = { leapMs, isPatient, isDone: () => false, onStep: () => this.#onStep(null) };
+    return keepingAlive(this.#advanceBy(ms, pace));
   }
 
-  #advanceBy(ms: number, leapMs: number, isDone: () => boolean, onStep: () => void): Promise<void> {
+  #advanceBy(ms: number, { leapMs, isPatient, isDone, onStep }: Pace): Promise<Ending> {
     return this.#driver.run(async () => {
       this.#idleMs += this.#currentIdleMs();
       this.#idleSinceMs = null;
       this.#isAdvancing = () => this.#idleSinceMs === null && !isDone();
+      this.throttle.begin(isPatient);
       if (!isDone()) for (const fire of this.#workTimers) this.clock.defer(fire);
       try {
         await this.#settled();
@@ -181,6 +201,7 @@ class ManualTime implements Time {
           await this.#step(untilMs, leapMs, isDone);
           onStep();
         }
+        return this.throttle.isHolding || this.activity.hasGivenUp ? 'busy' : 'idle';
       } finally {
         this.#idleSinceMs = systemClock.monotonic();
         this.throttle.release();
