@@ -9,6 +9,7 @@ import type {
   FixtureOptions,
 } from './kit/embed/fixture.ts';
 import {
+  checkVersion,
   clusterKit,
   memberKit,
   provide,
@@ -17,6 +18,8 @@ import {
   vitestHooks,
   vitestTest,
 } from './kit/embed/runners/vitest.ts';
+
+checkVersion(base);
 
 /** The fixtures of Vitest's `test`. */
 interface VitestFixture extends Fixture {

@@ -191,17 +191,30 @@ for (const { runner, own, tags } of CASES) {
   });
 }
 
-it('the test() wrapper rejects etcd options after the test name on Vitest 3, and accepts etcdOptions', {
-  tags: 'ci-long',
-  timeout: TIMEOUT_MS,
-}, async () => {
-  const { passed, output } = await resultOf(
-    'vitest@3.2.4',
-    `import assert from 'node:assert/strict';
+it.each(['2.1.9', '3.2.4'])(
+  'the test() wrapper rejects etcd options after the test name on Vitest %s, and accepts etcdOptions',
+  {
+    tags: 'ci-long',
+    timeout: TIMEOUT_MS,
+  },
+  async (version) => {
+    const { passed, output } = await resultOf(
+      `vitest@${version}`,
+      `import assert from 'node:assert/strict';
     import { test } from 'etcd-node/vitest';
     const etcdOptions = { seed: { a: '1' } };
     assert.throws(() => test('a', etcdOptions, () => {}), /pass seed in .*etcdOptions/);
-    test.extend({ etcdOptions })('b', { retry: 0 }, async ({ client }) => assert.ok(await client.get('a')));`,
-  );
-  expect(passed, output).toEqual(['b']);
+    test.extend({ etcdOptions })('b', { retry: 0 }, async ({ client }) => assert.ok(await client.get('a')));
+    test.each(['c'])('%s', (key, { client }) => client.put(key, '1'));`,
+    );
+    expect(passed, output).toEqual(['b', 'c']);
+  },
+);
+
+it('etcd-node/vitest names the version that it needs under Vitest 1', {
+  tags: 'ci-long',
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const source = "import { test } from 'etcd-node/vitest'; test('a', () => {});";
+  expect((await resultOf('vitest@1.6.1', source)).output).toContain('needs Vitest 2 or later');
 });

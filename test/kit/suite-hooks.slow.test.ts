@@ -48,6 +48,16 @@ describe('a cluster', () => {
     kit.cluster.fail();
   });
 });
+describe('a cleanup that heals first', () => {
+  const kit = useEtcd();
+  describe('in a nested hook', () => {
+    afterEach(async () => {
+      kit.etcd.heal();
+      await kit.client.put('state', 'stopped');
+    });
+    it('bad: fault for the cleanup', () => void kit.etcd.fail({ method: 'put' }));
+  });
+});
 describe('failing hooks', () => {
   useEtcd({ keepAlive: true });
   describe('before', () => {
@@ -102,6 +112,7 @@ const CASES = [
   { runner: JEST, own: FOR_OTHERS, tags: [] },
   { runner: VITEST, own: FOR_OTHERS, tags: [] },
   { runner: 'jest@29.7.0', own: FOR_OTHERS, tags: ['ci-long'] },
+  { runner: 'vitest@2.1.9', own: FOR_OTHERS, tags: ['ci-long'] },
   { runner: 'vitest@3.2.4', own: FOR_OTHERS, tags: ['ci-long'] },
   { runner: 'vitest@5.1.2', own: FOR_OTHERS, tags: ['ci-long'] },
 ];
@@ -123,7 +134,9 @@ for (const { runner, own, tags } of CASES) {
     it('prints the calls of each failed test once, and those of no other', () => {
       const reported = result.output.match(/(?<=^The test ")(?!bad: early|bad: concurrent)[^"]+/gm);
       expect(reported).toEqual(
-        ['saves', 'unhit', 'hangs', 'set-up', 'teardown'].map((name) => `bad: ${name}`),
+        ['saves', 'unhit', 'hangs', 'fault for the cleanup', 'set-up', 'teardown'].map(
+          (name) => `bad: ${name}`,
+        ),
       );
       expect(result.output).toMatch(
         /range "a": OK.*\n(.*\n)?The test "bad: saves" failed: the write is lost/,
@@ -132,6 +145,7 @@ for (const { runner, own, tags } of CASES) {
 
     it('names the cause of a refusal', () => {
       expect(result.output).toContain('behavesAs');
+      expect(result.output).not.toContain('needs Vitest');
       expect(result.output).toContain('beforeEach hooks that follow the call');
     });
   });

@@ -1,7 +1,7 @@
 // What is published can be installed and used: packs the project, installs the tarball into an
 // empty project and runs both entries, the program and the embedding API. Expects a fresh build.
 import { execFile } from 'node:child_process';
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -128,4 +128,25 @@ it('the npm package ships doc comments for its options', async () => {
   expect(options.length).toBeGreaterThan(100);
   const undocumented = options.filter((i) => lines[i - 1]?.endsWith('*/') !== true);
   expect(undocumented.map((i) => lines[i])).toEqual([]);
+});
+
+it('npm accepts the package in a project that has an older Vitest', async () => {
+  const cwd = join(folder, 'older');
+  await mkdir(cwd);
+  await writeFile(join(cwd, 'package.json'), '{"devDependencies":{"vitest":"2.1.9"}}');
+  const flags = [
+    '--package-lock-only',
+    '--legacy-peer-deps=false',
+    '--prefer-offline',
+    '--no-audit',
+  ];
+  await run('npm', ['install', ...flags, `../${packed.filename}`], {
+    cwd,
+    timeout: INSTALL_MS_MAX,
+  });
+  const { packages } = JSON.parse(await readFile(join(cwd, 'package-lock.json'), 'utf8'));
+  expect(packages).toMatchObject({
+    'node_modules/etcd-node': {},
+    'node_modules/vitest': { version: '2.1.9' },
+  });
 });

@@ -68,6 +68,18 @@ type Definitions<Context> = {
     | ((context: Context & TestContext, use: (value: Context[Name]) => Promise<void>) => unknown);
 };
 
+/**
+ * Warns under Vitest 1, which lacks `test.for` and runs hooks in parallel. The peer dependency admits
+ * every version, because npm would otherwise refuse a project that does not use this entry point.
+ */
+export function checkVersion(base: TestAPI): void {
+  if (Reflect.has(base, 'for')) return;
+  warn(
+    'ETCD_NODE_OLD_VITEST',
+    "etcd-node/vitest needs Vitest 2 or later. Upgrade Vitest, or call startEtcd() from 'etcd-node'",
+  );
+}
+
 export function vitestTest<Context, Settings>(
   base: TestAPI,
   onEachTest: typeof beforeEach,
