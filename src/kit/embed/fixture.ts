@@ -98,8 +98,9 @@ async function withReports<Server extends Etcd | EtcdCluster>(
     logs(): string {
       const server =
         atStart === null ? '' : logSince(atStart, etcd.serverLog(), options.time === 'manual');
-      const calls = options.callLogSize === 0 ? null : etcd.callLog({ last: CALLS_MAX }).text;
-      const callLog = calls === null ? '' : `The end of etcd's call log:\n${calls}`;
+      const log = options.callLogSize === 0 ? null : etcd.callLog({ last: CALLS_MAX });
+      const callLog =
+        log === null ? '' : `The end of etcd's call log:\n${log.earlierFaults ?? ''}${log.text}`;
       return server + orderSeedLine(etcd.orderSeed) + unhitText() + callLog;
     },
     checkFaults(testName: string): void {

@@ -95,12 +95,12 @@ export class Interceptor {
   /** Logs the injection of a fault of any kind, and later its end. */
   logged<F extends Fault>(fault: F, text: string, isBlocking = false): F {
     assert(fault instanceof InjectedFault, 'the fault reports its end');
-    this.log.note('fault', text);
+    this.log.noteFault('fault', text);
     this.unhit.add(fault, text);
     if (isBlocking) this.blocking.set(fault, text);
     fault.onClear(() => {
       this.blocking.delete(fault);
-      this.log.note('fault', `end of ${text}, hits: ${fault.hits}`);
+      this.log.noteFault('fault', `end of ${text}, hits: ${fault.hits}`);
     });
     return fault;
   }

@@ -8,6 +8,7 @@ import { codeName } from '../../../client/errors.ts';
 import { millisecondsOf } from '../../../config/durations.ts';
 import type { LeaseView } from '../../../lease/lessor.ts';
 import { after, systemClock } from '../../../platform/clock.ts';
+import { FaultHistory } from './fault-history.ts';
 import { expiryText, lineOf } from './format.ts';
 import type { CallRecord } from './record.ts';
 import type { Call, CallLog, CallLogEvent, CallWaitOptions } from './types.ts';
@@ -26,9 +27,11 @@ const BYTES_MAX = 32 * 1024 * 1024;
 const SPAN_OVERHEAD_BYTES = 64;
 const WAITERS_MAX = 1000;
 const ENTRIES_IN_ERROR = 20;
+const EARLIER_FAULTS = '(earlier faults, and the first calls that they hit)\n';
 
 export class Journal {
   readonly isEnabled: boolean;
+  readonly faults: FaultHistory = new FaultHistory();
   /**
    * The maximum number of entries other than lease expiries. Counting those would let a burst of
    * expiries evict the calls.
@@ -73,11 +76,19 @@ export class Journal {
     if (call.isFinished) return;
     call.outcome = error === null ? 'OK' : codeName(codeOf(error));
     if (error instanceof EtcdError) call.error = error.message;
+    this.faults.finished(call, error);
     this.changed(call);
   }
 
-  note(type: CallLogEvent['type'], text: string): void {
-    this.#append({ type, id: this.#lastId + 1, timeMs: this.#timeMs(), text });
+  note(type: CallLogEvent['type'], text: string): CallLogEvent {
+    const event = { type, id: this.#lastId + 1, timeMs: this.#timeMs(), text };
+    this.#append(event);
+    return event;
+  }
+
+  /** Logs an event that a failure report shows however many entries follow it. */
+  noteFault(type: CallLogEvent['type'], text: string): void {
+    if (this.isEnabled) this.faults.add(this.note(type, text));
   }
 
   /** Logs the expiry of a lease, once `member` has revoked it. */
@@ -124,15 +135,15 @@ export class Journal {
   read(last = this.#capacity): Omit<CallLog, 'unhitFaults'> {
     const dropped = this.#dropped;
     const lastId = this.#lastId;
-    const entries = this.#entriesAfter(lastId - last).map((entry) =>
-      entry.type === 'call' ? entry.toCall() : { ...entry },
-    );
+    const entries = this.#entriesAfter(lastId - last).map(copyOf);
     const hidden = lastId - this.#firstId + 1 - entries.length;
     const text =
       (dropped > 0 ? `(${dropped} older entries were dropped)\n` : '') +
       (hidden > 0 ? `(${hidden} earlier entries are not shown)\n` : '') +
       entries.map(lineOf).join('');
-    return { entries, dropped, lastId, text };
+    const earlier = this.faults.upTo(lastId - entries.length, this.callsAfter(0));
+    const earlierFaults = EARLIER_FAULTS + earlier.map(copyOf).map(lineOf).join('');
+    return { entries, dropped, lastId, text, ...(earlier.length > 0 && { earlierFaults }) };
   }
 
   /** Calls `find` now and after each change, until it returns a call or a reason to give up. */
@@ -161,8 +172,10 @@ export class Journal {
         },
         fail: (reason) => {
           stop();
-          const { text } = this.read(ENTRIES_IN_ERROR);
-          reject(new Error(`${what}: ${reason}. The end of the call log:\n${text}`));
+          const { earlierFaults = '', text } = this.read(ENTRIES_IN_ERROR);
+          reject(
+            new Error(`${what}: ${reason}. The end of the call log:\n${earlierFaults}${text}`),
+          );
         },
       };
       this.#waiters.add(waiter);
@@ -178,6 +191,7 @@ export class Journal {
   clear(): void {
     while (this.#firstId <= this.#lastId) this.#dropOldest();
     this.#dropped = 0;
+    this.faults.clear();
   }
 
   #append(entry: Entry): void {
@@ -210,6 +224,10 @@ export class Journal {
   #timeMs(): number {
     return Math.round(this.#clock.monotonic() - this.#startMs);
   }
+}
+
+function copyOf(entry: Entry): Call | CallLogEvent {
+  return entry.type === 'call' ? entry.toCall() : { ...entry };
 }
 
 function bytesOf(entry: Entry): number {

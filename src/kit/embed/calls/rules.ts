@@ -162,6 +162,7 @@ export class Holding extends RuleFault implements CallHold {
     call.fault = 'hold';
     this.#reached.push(call);
     this.#held.set(call, resume);
+    this.#log.faults.hit(call, this);
     this.#log.changed(call);
   }
 

@@ -244,6 +244,11 @@ export interface CallLog {
   /** The entries for printing, one on each line. */
   readonly text: string;
   /**
+   * The faults that precede `entries`, and the first calls that they hit, for printing before
+   * `text`. It includes those that the log has dropped. Default: absent.
+   */
+  readonly earlierFaults?: string;
+  /**
    * The faults and holds that have affected nothing, even if they were cleared or a `reset`
    * followed. The latest 100 are kept.
    */

@@ -513,7 +513,8 @@ export class Group {
       const { name } = must(replica.view().members.get(replica.memberId), 'the member is listed');
       const leases = await selectLeases(this.leases, replica, link, options);
       const args = Object.keys(options).length === 0 ? [] : [options];
-      log.note('state', operationText(link ? { link: link.name } : {}, 'expireLeases', ...args));
+      const scope = link === null ? {} : { link: link.name };
+      log.noteFault('state', operationText(scope, 'expireLeases', ...args));
       const expired = await this.time.during(
         revokeLeases(replica, leases, (lease, revoked) => log.noteExpiry(name, lease, revoked)),
       );

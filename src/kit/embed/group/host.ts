@@ -249,7 +249,7 @@ export class Host {
     if (run === null) return this.#stopped;
     this.#run = null;
     const { calls } = this.#around;
-    calls.log.note('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
+    calls.log.noteFault('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
     const stopped = run.member?.close(ending) ?? run.opened.close();
     // The next start awaits `#stopped`, so it must not reject. The caller still gets the error.
     this.#stopped = stopped.catch(() => undefined);

@@ -96,7 +96,7 @@ export const CALL = fields(
   Object.keys(ALWAYS_IN_CALL),
 );
 
-export const CALL_LOG = allOf({
+const LOG_FIELDS = {
   entries: {
     type: 'array',
     description: 'calls, and events with a text: fault, leader, lease, member, state or warning',
@@ -114,4 +114,15 @@ export const CALL_LOG = allOf({
       nearMisses: about(TEXTS, 'up to five calls that almost matched, each with the reason'),
     } satisfies Record<keyof UnhitFault, Schema>),
   },
-} satisfies Record<keyof CallLog, Schema>);
+} satisfies Record<Exclude<keyof CallLog, 'earlierFaults'>, Schema>;
+
+export const CALL_LOG = fields(
+  {
+    ...LOG_FIELDS,
+    earlierFaults: about(
+      TEXT,
+      'the faults before `entries` and their first hits, if any, to print before `text`',
+    ),
+  },
+  Object.keys(LOG_FIELDS),
+);
