@@ -28,7 +28,7 @@ type Route = Operation & { readonly route: string };
 type Field = readonly [path: string, schema: Schema, isRequired: boolean];
 
 const INTRODUCTION = `This page lists every route of the control API, which offers the test kit as
-JSON over HTTP. [The guide](../control.md) shows how to start it, and \`GET /openapi.json\`
+JSON over HTTP. [The guide](../testing/other-languages.md) shows how to start it, and \`GET /openapi.json\`
 returns the description from which this page is generated.
 
 Every request needs the header \`Authorization: Bearer $ETCD_CONTROL_TOKEN\`. A request field is

@@ -1,4 +1,4 @@
-// Each recipe of docs/recipes.md fails with a client that has the fault which it looks for.
+// Each recipe of docs/testing/recipes.md fails with a client that has the fault which it looks for.
 // test/project/pages.slow.test.ts runs the recipes as they are printed.
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { it } from 'vitest';
 import { firstCode } from '../support/markdown.ts';
 
-const PAGE = readFileSync('docs/recipes.md', 'utf8');
+const PAGE = readFileSync('docs/testing/recipes.md', 'utf8');
 
 it.concurrent.for([
   {

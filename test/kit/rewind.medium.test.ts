@@ -1,4 +1,4 @@
-/** `checkpoint` and `rewind`, as docs/rewind.md describes them. */
+/** `checkpoint` and `rewind`, as docs/testing/rewind.md describes them. */
 
 import { createRequire } from 'node:module';
 import { describe, expect, it, vi } from 'vitest';

@@ -55,9 +55,9 @@ describe('the run and serve commands', { timeout: 120_000 }, () => {
   });
 
   it.runIf(spawnSync('curl', ['--version']).status === 0)(
-    'respond as documented to the curl example in docs/control.md',
+    'respond as documented to the curl example in docs/testing/other-languages.md',
     async () => {
-      const page = readFileSync('docs/control.md', 'utf8');
+      const page = readFileSync('docs/testing/other-languages.md', 'utf8');
       const requests = firstCode(page, 'sh', { containing: 'api()' });
       const shell = ['/usr/bin/env', `PATH=${process.env['PATH']}`, 'bash', '-ec', requests];
       const { stdout } = await etcdNode('run', '--control', '--', ...shell);

@@ -1,4 +1,4 @@
-// New Python and Go projects outside the checkout, with the commands and tests of docs/control.md.
+// New Python and Go projects outside the checkout, with the commands and tests of docs/testing/other-languages.md.
 import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { commandsOf, firstCode } from '../support/markdown.ts';
 import { run } from './installation.ts';
 
-const page = await readFile('docs/control.md', 'utf8');
+const page = await readFile('docs/testing/other-languages.md', 'utf8');
 const root = await mkdtemp(join(tmpdir(), 'etcd-new-projects-'));
 beforeAll(async () => {
   const only = ['--only=wheel', '--only=archive', `--arch=${process.arch}`];

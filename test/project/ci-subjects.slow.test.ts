@@ -77,5 +77,5 @@ it.each(SUBJECTS)('CI reruns the stage %s after a change of a file that its test
 });
 
 it('the check of CI stage inputs detects a documentation page that tests read but a stage ignores', () => {
-  expect(ignoredBy('leaks', usedBy(testsOf('simulation')))).toContain('docs/simulation.md');
+  expect(ignoredBy('leaks', usedBy(testsOf('simulation')))).toContain('docs/testing/simulation.md');
 });

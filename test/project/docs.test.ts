@@ -63,11 +63,14 @@ it('pages in the package link only to files in the package', () => {
 });
 
 it('the docs index lists every page, and no page needs a clone of the repository to run a program', () => {
-  const pages = filesUnder('docs').filter((path) => /^docs.(tutorials.)?[a-z\d-]+\.md$/.test(path));
+  const pages = filesUnder('docs').filter((path) =>
+    /^docs.((tutorials|testing).\w|[a-z])[\w-]*\.md$/.test(path),
+  );
   const listed = links
     .filter(({ page }) => page === join('docs', 'README.md'))
     .map(({ page, link }) => targetOf(page, link));
   expect(pages.length).toBeGreaterThan(20);
+  expect(pages).toContain(join('docs', 'testing', 'calls.md'));
   expect(pages.filter((page) => !listed.includes(page))).toEqual([]);
   expect(pages.filter((page) => /^[ $]*node dist\//m.test(read(page)))).toEqual([]);
 });

@@ -20,10 +20,10 @@ const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 
 /** Pages that need another etcd, or a runner of tests; their own tests run them. */
 const ELSEWHERE = new Map([
-  ['docs/control.md', 'test/kit/serve.medium.test.ts'],
+  ['docs/testing/other-languages.md', 'test/kit/serve.medium.test.ts'],
   ['docs/migrating.md', 'test/cluster/takeover.cluster.test.ts'],
-  ['docs/simulation.md', 'test/cluster/sim/guide.medium.test.ts'],
-  ['docs/testing.md', 'test/project/guide.test.ts'],
+  ['docs/testing/simulation.md', 'test/cluster/sim/guide.medium.test.ts'],
+  ['docs/testing/embedded.md', 'test/project/guide.test.ts'],
 ]);
 /** Programs that not every machine has; without them their page is left out. */
 const PROGRAMS = new Map([
@@ -35,11 +35,13 @@ const STATES = new Map([['docs/operating.md', 'test/project/operating-states.sh'
 /** Pages whose commands another page continues, in the same shell. */
 const CONTINUED_BY = new Map([['docs/operating.md', 'docs/recovery.md']]);
 /** What differs from run to run in a page's output. */
-const VARYING = new Map([['docs/calls.md', /\d+\.\d+s/g]]);
+const VARYING = new Map([['docs/testing/calls.md', /\d+\.\d+s/g]]);
 /** Pages that start a cluster, and take up to about a minute. */
 const LONG = ['docs/joining.md', 'docs/operating.md', 'docs/patroni-lab.md'];
 
-const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
+const pagesIn = (directory: string): string[] =>
+  readdirSync(join(ROOT, directory)).map((name) => `${directory}/${name}`);
+const pages = ['README.md', ...pagesIn('docs'), ...pagesIn('docs/testing')];
 const withCommands = pages
   .filter((page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(read(page)) !== '')
   .filter((page) => ![...CONTINUED_BY.values()].includes(page));

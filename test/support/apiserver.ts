@@ -1,4 +1,4 @@
-// Runs a real kube-apiserver on any etcd, as docs/kubernetes.md describes, with helpers for
+// Runs a real kube-apiserver on any etcd, as docs/testing/kubernetes.md describes, with helpers for
 // requests, watches and the other Kubernetes binaries. Its log and metrics reveal problems with the
 // etcd.
 

@@ -1,4 +1,4 @@
-/** The corrected programs of docs/simulation.md pass many seeds; SEEDS=2000 is the full run. */
+/** The corrected programs of docs/testing/simulation.md pass many seeds; SEEDS=2000 is the full run. */
 
 import { expect, it } from 'vitest';
 import { simulate } from '../../../src/kit/simulation/simulate.ts';

@@ -1,4 +1,4 @@
-/** The programs of docs/simulation.md, which it prints or links to, with and without its fixes. */
+/** The programs of docs/testing/simulation.md, which it prints or links to, with and without its fixes. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -16,7 +16,7 @@ export const BUGS = [
 ];
 
 function readDoc(path: string): string {
-  return readFileSync(new URL(`../../../docs/${path}`, import.meta.url), 'utf8');
+  return readFileSync(new URL(`../../../docs/testing/${path}`, import.meta.url), 'utf8');
 }
 
 function bug(title: string, symptom: RegExp) {

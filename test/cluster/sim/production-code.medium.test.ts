@@ -1,4 +1,4 @@
-/** The programs of docs/simulation.md that need a process of their own, on the built package. */
+/** The programs of docs/testing/simulation.md that need a process of their own, on the built package. */
 
 import { execFile } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -12,13 +12,13 @@ const ROOT = join(import.meta.dirname, '../../..');
 const node = (file: string) => promisify(execFile)(process.execPath, [file]);
 
 it("the simulator finds two simultaneous leaders in the etcd3 package's election", async () => {
-  await expect(node(join(ROOT, 'docs/simulation/etcd3-election.mjs'))).rejects.toThrow(
+  await expect(node(join(ROOT, 'docs/testing/simulation/etcd3-election.mjs'))).rejects.toThrow(
     /seed 1: w\d failed: two leaders.*It still fails with/s,
   );
 });
 
 it('each simulated worker can load a fresh copy of a module, whose etcd client is simulated too', async () => {
-  const page = readFileSync(join(ROOT, 'docs/simulation.md'), 'utf8');
+  const page = readFileSync(join(ROOT, 'docs/testing/simulation.md'), 'utf8');
   const dir = mkdtempSync(join(tmpdir(), 'etcd-fresh-'));
   for (const name of ['app', 'node_modules']) mkdirSync(join(dir, name));
   symlinkSync(ROOT, join(dir, 'node_modules/etcd-node'), 'junction');

@@ -162,7 +162,8 @@ export async function projectOf(version: string): Promise<Project> {
 
 async function examplesOf(release: string): Promise<Map<string, string>> {
   const examples = new Map<string, string>();
-  const pages = (await readdir(join(release, 'docs'))).filter((name) => name.endsWith('.md'));
+  const files = await readdir(join(release, 'docs'), { recursive: true });
+  const pages = files.filter((name) => /^(testing\/)?[^/]+\.md$/.test(name));
   for (const page of ['README.md', ...pages]) {
     const text = await readFile(join(release, page === 'README.md' ? '' : 'docs', page), 'utf8');
     for (const [i, code] of codeOf(text, 'js').entries()) {
@@ -179,7 +180,10 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
         .replace(/(?<=const options of )\[.*\]/, '/** @type {const} */ ($&)')
         // grpc-js has no types for a service that it loads at run time.
         .replace(/loadPackageDefinition\(\w+\)/, '/** @type {any} */ ($&)');
-      examples.set(`examples/${page.replace('.md', '')}-${i + 1}.${suffix}`, program);
+      examples.set(
+        `examples/${page.replace('.md', '').replace('/', '-')}-${i + 1}.${suffix}`,
+        program,
+      );
     }
   }
   return examples;
