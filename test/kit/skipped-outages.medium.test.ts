@@ -117,7 +117,7 @@ describe.each([
       await server.advance('200ms');
       await server.advance('2s');
     }
-    const warning = expect.stringMatching(`passed while \\S*${outage}\\..*time: 'real'`);
+    const warning = expect.stringMatching(` while \\S*${outage}\\..*time: 'real'`);
     expect(warnings()).toEqual(outage === null ? [] : [warning]);
   });
 });
@@ -159,6 +159,18 @@ describe('an election that leader() skips', () => {
       expect(warnings()).toHaveLength(count);
     }
   });
+});
+
+it('warns if a cluster lacks a leader while the test sleeps, but not if a store is stopped', async () => {
+  const warnings = spyOnWarnings(CODE);
+  await using etcd = await startEtcd(OPTIONS);
+  await startService(etcd);
+  await etcd.stop();
+  await using cluster = await startCluster(3, OPTIONS);
+  await startService(cluster);
+  cluster.isolate((await cluster.leader()).name);
+  await expect.poll(warnings).not.toEqual([]);
+  expect(warnings()).toEqual([expect.stringMatching(`${cluster.clientUrls[0]}: .* stood still`)]);
 });
 
 it('warns of a link that was cut before its client could connect', async () => {

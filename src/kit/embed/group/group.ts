@@ -406,8 +406,8 @@ export class Group {
       this.calls.log.clear();
       this.calls.log.note('state', 'reset()');
       await this.#withoutWrites(() => this.#boot().then(() => this.#provision()));
+      this.outages.start();
     });
-    this.outages.start();
   }
 
   checkResettable(): void {
@@ -556,11 +556,11 @@ export class Group {
   }
 
   close(): Promise<void> {
-    this.outages.stop();
     this.#abortCalls('etcd was closed');
     // Clear the faults, because one may be blocking an operation that `close` must wait for.
     if (this.#pending > 0) this.heal();
     this.#closed ??= this.exclusively(async () => {
+      this.outages.stop();
       try {
         await Promise.all([...this.#links.keys()].map((link) => link.close()));
         await this.#stopAll();

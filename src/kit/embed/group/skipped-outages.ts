@@ -1,11 +1,14 @@
 /**
  * Warns when manual time passes during a fault or an election. A service that runs in real time makes
- * few calls meanwhile, or none, so it may pass a test that it would fail against etcd.
+ * few calls meanwhile, or none, so it may pass a test that it would fail against etcd. It also warns
+ * when an election is due, and manual time stands still.
  *
  * The kit cannot see which URLs a client knows. So a fault of any member concerns every client, and
  * only the fault of a link is limited to the clients of that link.
  */
 
+import type { Stop } from '../../../base/ports.ts';
+import { memberClock } from '../../../platform/clock.ts';
 import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import { type Clients, MANUAL_TIME_HEADER } from '../clients.ts';
@@ -20,9 +23,14 @@ type Watched = Pick<Surroundings, 'calls' | 'network' | 'plan'> & {
   hint(code: 'ETCD_NODE_SKIPPED_OUTAGE', text: string): void;
 };
 
+/** How often per election timeout of real time a cluster is checked for a leader. */
+const IDLE_CHECKS = 4;
+
 export class SkippedOutages {
   readonly #group: Watched;
-  #isWatching = false;
+  /** Stops the checks in real time. It is null while nothing is watched. */
+  #stop: Stop | null = null;
+  #leaderlessChecks = 0;
   #hasRealTimeClient = false;
   readonly #realTimeLinks = new WeakSet<Link>();
   /** The members that a client may know, including those that have been removed since. */
@@ -34,12 +42,14 @@ export class SkippedOutages {
 
   /** Starts watching, once the members have had their first election. */
   start(): void {
-    this.#isWatching = true;
+    if (this.#group.plan.kit.time !== 'manual') return;
+    this.#stop ??= memberClock.every(this.#electionMs / IDLE_CHECKS, () => this.#checkIdle());
     this.#members = new Set(this.#group.hosts);
   }
 
   stop(): void {
-    this.#isWatching = false;
+    this.#stop?.();
+    this.#stop = null;
   }
 
   added(host: Host): void {
@@ -76,13 +86,27 @@ export class SkippedOutages {
    * work, so only a wait that approaches the length of an election counts.
    */
   check(waitedMs: number | null): void {
-    const { electionTimeout = 1000 } = this.#group.plan.settings;
-    if (!this.#isWatching || (waitedMs !== null && waitedMs < electionTimeout / 2)) return;
+    if (this.#stop === null || (waitedMs !== null && waitedMs < this.#electionMs / 2)) return;
     const [outage] = this.#outages();
-    if (outage === undefined) return;
+    if (outage !== undefined) this.#warn(`passed while ${outage}`);
+  }
+
+  /** Notices a test that sleeps through an outage, in which real time would hold an election. */
+  #checkIdle(): void {
+    const group = this.#group;
+    const isDue = this.#hasRealTimeClient && group.hosts.length > 1 && !leaderOf(group);
+    this.#leaderlessChecks = isDue ? this.#leaderlessChecks + 1 : 0;
+    if (this.#leaderlessChecks > IDLE_CHECKS) this.#warn('stood still while etcd had no leader');
+  }
+
+  get #electionMs(): number {
+    return this.#group.plan.settings.electionTimeout ?? 1000;
+  }
+
+  #warn(what: string): void {
     this.#group.hint(
       'ETCD_NODE_SKIPPED_OUTAGE',
-      `manual time passed while ${outage}. A client that runs in real time may have missed this ` +
+      `manual time ${what}. A client that runs in real time may have missed this ` +
         "outage, so a service that cannot survive it may pass. Test faults with time: 'real', and " +
         'call expireLeases() instead of waiting for a TTL',
     );
