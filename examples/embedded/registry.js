@@ -1,5 +1,6 @@
 // registry.js
 import { EventEmitter, once } from 'node:events';
+import { setTimeout } from 'node:timers/promises';
 import { Etcd3 } from 'etcd3';
 
 /** Registers an instance under a lease, follows the list of instances, and competes for a job. */
@@ -32,25 +33,38 @@ export async function startInstance(hosts, name) {
   };
   lease.on('lost', () => become('expired'));
   async function work() {
-    if (role === 'active') await client.put('last-run').value(name);
+    if (role === 'active') {
+      const deadline = Date.now() + 2000;
+      await client.put('last-run').value(name).options({ deadline });
+      changes.emit('run');
+    }
     if (role !== 'standby') return;
     await client.if('owner', 'Create', '==', 0).then(lease.put('owner').value(name)).commit();
     if ((await client.get('owner')) === name && role === 'standby') become('active');
   }
-  // A failed run is ignored, because the next one follows in 50 ms.
-  const timer = setInterval(() => work().catch(() => {}), 50);
+  let isStopped = false;
+  async function keepWorking() {
+    while (!isStopped) {
+      await work().catch(() => {}); // The next run follows in 50 ms.
+      await setTimeout(50);
+    }
+  }
+  const working = keepWorking();
 
   return {
     /** Resolves with the sorted names, once they and the role meet the condition. */
     async waitFor(condition) {
-      const signal = AbortSignal.timeout(4000);
+      const signal = AbortSignal.timeout(20_000);
       while (!condition(names, role)) await once(changes, 'change', { signal });
       return [...names].sort();
     },
+    /** Resolves when the job has next succeeded. */
+    nextRun: () => once(changes, 'run', { signal: AbortSignal.timeout(20_000) }),
     async stop() {
-      clearInterval(timer);
+      isStopped = true;
+      await working;
       await watcher.cancel();
-      await lease.revoke();
+      await lease.revoke().catch(() => {}); // If this fails, the lease expires by itself.
       client.close();
     },
   };

@@ -4,7 +4,7 @@ import { afterEach, beforeEach, test } from 'node:test';
 import { useCluster } from 'etcd-node/node-test'; // or etcd-node/jest, or etcd-node/vitest
 import { startInstance } from './registry.js';
 
-const kit = useCluster({ behaveAs: '3.7', time: 'manual' });
+const kit = useCluster({ behaveAs: '3.7' });
 const instances = [];
 let api;
 
@@ -54,6 +54,7 @@ test('catches up after a partition', async () => {
   partition.clear();
   await cluster.leader(); // The old leader rejoins and catches up.
   assert.deepEqual(await api.waitFor((names) => names.has('worker')), ['api', 'worker']);
+  await api.nextRun();
 });
 
 test('misses no instance while it starts', async () => {

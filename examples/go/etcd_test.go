@@ -4,7 +4,6 @@ package example
 import (
 	"errors"
 	"testing"
-	"time"
 
 	"etcd-node.invalid/etcdtest"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -52,25 +51,24 @@ func expect(t *testing.T, client *clientv3.Client, key, want string) int64 {
 
 func TestLeaseExpiresWithoutWaiting(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7", ManualTime: true})
+	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
 	client := connect(t, store)
 	lease, err := client.Grant(t.Context(), 60)
 	check(t, err)
 	put(t, client, "service/a", "10.0.0.1", clientv3.WithLease(lease.ID))
-	store.Advance(t, 59*time.Second)
 	expect(t, client, "service/a", "10.0.0.1")
-	store.Advance(t, 2*time.Second)
+	store.ExpireLeasesOf(t, etcdtest.Leases{Key: "service/a"})
 	expect(t, client, "service/a", "")
 }
 
 func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 	t.Parallel()
-	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{BehaveAs: "3.7", ManualTime: true})
+	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{BehaveAs: "3.7"})
 	client := connect(t, cluster)
 	put(t, client, "job", "done")
 	old := cluster.Leader(t)
 	cluster.Crash(t, old.Name)
-	// This advances time until the election is over.
+	// This waits until the election is over.
 	if cluster.Leader(t).Name == old.Name {
 		t.Fatal("the crashed member still leads")
 	}

@@ -5,5 +5,5 @@ import pytest
 
 @pytest.fixture
 def etcd_options() -> dict[str, object]:
-    """Clients meet the errors of etcd 3.7, and time passes only through advance()."""
-    return {"behave_as": "3.7", "time": "manual"}
+    """Clients meet the errors of etcd 3.7, and its elections take real time."""
+    return {"behave_as": "3.7", "time": "real"}

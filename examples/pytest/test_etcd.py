@@ -23,9 +23,8 @@ def connect(target: Endpoint) -> Etcd3Client:
 def test_a_lease_expires_without_waiting(etcd_store: Store) -> None:
     client = connect(etcd_store)
     client.put("service/a", "10.0.0.1", lease=client.lease(ttl=60))
-    etcd_store.advance("59s")
     assert client.get("service/a") == [b"10.0.0.1"]
-    etcd_store.advance("2s")
+    etcd_store.expire_leases(key="service/a")
     assert client.get("service/a") == []
 
 
@@ -35,7 +34,7 @@ def test_a_write_survives_a_crash_of_the_leader(etcd_cluster: Cluster) -> None:
     etcd_cluster.crash(old.name)
     with pytest.raises(ConnectionFailedError):
         connect(old).get("job")
-    new = etcd_cluster.leader()  # Advances time until the election is over.
+    new = etcd_cluster.leader()  # Waits until the election is over.
     assert new.name != old.name
     assert connect(new).get("job") == [b"done"]
 
