@@ -35,7 +35,7 @@ export const test: JestTest = jestTest(memberFixtures);
  * ```ts
  * import { clusterTest } from 'etcd-node/jest';
  *
- * const options = { behaveAs: '3.7', time: 'manual' } as const;
+ * const options = { behaveAs: '3.7', timeout: 60_000 } as const;
  * clusterTest('elects another leader', options, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();

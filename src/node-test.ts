@@ -34,7 +34,7 @@ export const test: NodeTest = nodeTest(memberFixtures);
  * ```ts
  * import { clusterTest } from 'etcd-node/node-test';
  *
- * const options = { behaveAs: '3.7', time: 'manual' } as const;
+ * const options = { behaveAs: '3.7', timeout: 60_000 } as const;
  * clusterTest('elects another leader', options, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();

@@ -1,8 +1,11 @@
 // Every documented example of a cluster passes with each member as its first leader.
 import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { makeLeader } from '../support/first-leader.ts';
-import { blocksOf } from '../support/markdown.ts';
+import { blocksOf, commandsOf, firstCode } from '../support/markdown.ts';
+import { linkPrograms, runScript } from '../support/page.ts';
+import { freePort } from '../support/ports.ts';
 import { JEST, RUNNERS, runnerProject, VITEST } from '../support/runners.ts';
 
 const read = (path: string): string => readFileSync(path, 'utf8');
@@ -80,11 +83,57 @@ it.each([
   },
 );
 
-it("the example's takeover test fails for a service that ignores its lost lease", async () => {
-  await using project = await runnerProject('node-test', {
-    'a.test.js': read('examples/embedded/registry.test.js'),
-    'registry.js': registry.replace(/lease\.on\('lost'.*/, ''),
+describe.each([
+  ['hands the job over when a lease is lost', 'ignores its lost lease', /lease\.on\('lost'.*/, ''],
+  ['drops an instance that has lost its network', 'ignores deletions', /names\.delete.*/, ''],
+  [
+    'catches up after a partition',
+    'stops working at its first error',
+    'work().catch(() => {})',
+    'work().catch(() => (isStopped = true))',
+  ],
+  ['misses no instance while it starts', 'watches from the present', '.startRevision(next)', ''],
+])("the tutorial's test '%s'", (name, mistake, right, wrong) => {
+  const tags = mistake === 'ignores its lost lease' ? [] : ['ci-long'];
+  it(`is the only one that fails for a service that ${mistake}`, { tags }, async () => {
+    await using project = await runnerProject('node-test', {
+      'a.test.js': read('examples/embedded/registry.test.js'),
+      'registry.js': registry.replace(right, wrong),
+    });
+    const { failed, output } = await project.run();
+    expect(failed, output).toEqual([name]);
   });
-  const { failed, output } = await project.run();
-  expect(failed, output).toEqual(['hands the job over when a lease is lost']);
+});
+
+describe('the first page on testing', () => {
+  const page = read('docs/testing/README.md');
+  const test = firstCode(page, 'js', {});
+
+  it("has the README's command, which runs a suite that also starts clusters of its own", async () => {
+    const commands = commandsOf(page, {});
+    expect(commandsOf(read('README.md'), {})).toEqual(commands);
+    const port = await freePort();
+    await using project = await runnerProject('node-test', {
+      'package.json':
+        '{ "type": "module", "scripts": { "test": "node --test-reporter=tap a.test.js" } }',
+      'a.test.js': `${test}
+        test('an existing test', async () => {
+          const client = new Etcd3({ hosts: '127.0.0.1:${port}' });
+          await client.put('a').value('1');
+          client.close();
+        });`,
+    });
+    await linkPrograms(join(project.cwd, 'bin'));
+    const script = `PATH=$PWD/bin:$PATH\n${commands.join().replace('2379', String(port))}`;
+    expect(await runScript(script, project.cwd)).toContain('# pass 2');
+  });
+
+  it('has a test that fails for a service that stops at its first error', {
+    tags: 'ci-long',
+  }, async () => {
+    const wrong = test.replace('.catch(() => {})', '.catch(() => (isStopped = true))');
+    await using project = await runnerProject('node-test', { 'a.test.js': wrong });
+    const { failed, output } = await project.run();
+    expect(failed, output).toHaveLength(1);
+  });
 });

@@ -1,4 +1,4 @@
-/** docs/testing/embedded.md keeps its promises: each of its examples runs, with the tests that it has. */
+/** The kit's reference pages keep their promises: each example runs, with the tests that it has. */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -25,9 +25,11 @@ const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 const IMPORT = /^import (\w+|\{ [^}]* \}) from '([^']+)';\n/gm;
 const AsyncFunction = (async () => undefined).constructor as FunctionConstructor;
 
-const guide = readFileSync(new URL('../../docs/testing/embedded.md', import.meta.url), 'utf8');
+const guide = ['manual-time', 'embedded']
+  .map((name) => readFileSync(new URL(`../../docs/testing/${name}.md`, import.meta.url), 'utf8'))
+  .join('');
 
-let chapter = '';
+let chapter = 'Manual time';
 for (const { kind, text: code } of blocksOf(guide)) {
   if (kind === 'heading') chapter = code;
   if (kind !== 'js') continue;
@@ -44,7 +46,7 @@ for (const { kind, text: code } of blocksOf(guide)) {
   describe(chapter, () => {
     if (/^(test|clusterTest)\(/m.test(source)) new Function(...names, source)(...values);
     else
-      it('the code example in this section of docs/testing/embedded.md runs without an error', () =>
+      it('the code example in this section runs without an error', () =>
         new AsyncFunction(...names, source)(...values));
   });
 }

@@ -24,6 +24,8 @@ const ELSEWHERE = new Map([
   ['docs/migrating.md', 'test/cluster/takeover.cluster.test.ts'],
   ['docs/testing/simulation.md', 'test/cluster/sim/guide.medium.test.ts'],
   ['docs/testing/embedded.md', 'test/project/guide.test.ts'],
+  ['docs/testing/manual-time.md', 'test/project/guide.test.ts'],
+  ['docs/testing/README.md', 'test/kit/examples.slow.test.ts'],
 ]);
 /** Programs that not every machine has; without them their page is left out. */
 const PROGRAMS = new Map([

@@ -52,6 +52,7 @@ function adapt(source: string, name: string): string {
   });
   if (name === 'vitest') return hooks;
   return hooks
+    .replace(/(?<=^test\('.*', )\{ timeout: \w+ \}, /gm, '')
     .replace(
       /^import (.*) from ('.*?');/gm,
       (_, names, from) => `const ${names.replaceAll(' as ', ': ')} = require(${from});`,

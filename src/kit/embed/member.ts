@@ -65,7 +65,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
    * The timers of clients in real time do not follow, so healthy clients lose their leases too.
-   * To expire only those of one client, use `expireLeases`.
+   * To expire only those of one client, use `expireLeases`. Such clients may also miss an outage,
+   * so test faults in real time. It waits for etcd, and not for your service's reaction.
    *
    * @throws `ValueError` unless the member was started with `time: 'manual'`.
    * @example
@@ -73,7 +74,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * import { startEtcd } from 'etcd-node';
    *
    * await using etcd = await startEtcd({ time: 'manual' });
-   * await etcd.client.put('session', 'open', { lease: await etcd.client.lease(60) });
+   * const lease = await etcd.client.lease(60, { keepAlive: false });
+   * await etcd.client.put('session', 'open', { lease });
    * await etcd.advance('2m');
    * console.log(await etcd.client.get('session')); // null
    * ```
