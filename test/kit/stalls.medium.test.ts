@@ -6,17 +6,18 @@ import { type ClientLink, type Etcd, startCluster, startEtcd } from '../../src/i
 import { Stalls } from '../../src/kit/embed/group/stalls.ts';
 import { freePort } from '../support/ports.ts';
 import { gatewayPut } from '../support/post.ts';
+import { spyOnWarnings } from '../support/warnings.ts';
 
 const MANUAL = { time: 'manual', memory: true } as const;
 
-/** Replaces the timer. The result runs the checks of some seconds, and returns all warnings. */
+/** Replaces the timer. The result runs the checks of some seconds, and returns their warnings. */
 function manualChecks(): (seconds: number) => string[] {
   const start = vi.spyOn(Stalls.prototype, 'start').mockReturnValue();
-  const emit = vi.spyOn(process, 'emitWarning').mockReturnValue();
+  const warnings = spyOnWarnings('ETCD_NODE_STALLED');
   onTestFinished(() => void vi.restoreAllMocks());
   return (seconds) => {
     for (let i = 0; i < seconds; i++) (start.mock.contexts[0] as Stalls).check();
-    return emit.mock.calls.map(([text]) => String(text));
+    return warnings().map(String);
   };
 }
 
