@@ -74,7 +74,16 @@ class Machines implements AsyncDisposable {
   }
 
   async stop(node: Node | 'etcd'): Promise<void> {
-    await (node === 'etcd' ? this.#etcd : this.#nodes[node])?.shutDown('SIGTERM', WAIT.timeout);
+    if (node === 'etcd') return this.#etcd?.shutDown('SIGTERM', WAIT.timeout);
+    const patroni = this.#nodes[node];
+    if (patroni === undefined) return;
+    // A Patroni that exits while it starts PostgreSQL leaves that running, with its output open.
+    const hasEnded = async (): Promise<boolean> => {
+      if (!patroni.isRunning && !patroni.hasEnded) await this.crashPostgres(node).catch(String);
+      return patroni.hasEnded;
+    };
+    const wait = { ...WAIT, timeout: 2 * WAIT.timeout };
+    await Promise.all([patroni.shutDown('SIGTERM', WAIT.timeout), vi.waitUntil(hasEnded, wait)]);
   }
 
   logOf(node: Node): string {
