@@ -135,5 +135,6 @@ describe('the first page on testing', () => {
     await using project = await runnerProject('node-test', { 'a.test.js': wrong });
     const { failed, output } = await project.run();
     expect(failed, output).toHaveLength(1);
+    expect(output).toContain('the service does not report');
   });
 });
