@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -57,6 +57,21 @@ describe('reading the event history', () => {
     const second = await history(store, first.next, 5, 3);
     expect(second.events).toHaveLength(200);
     expect(second.next).toBe(6);
+  });
+
+  it('reads a large revision in growing pages, however few revisions are wanted', async () => {
+    const rows = new MemoryRows();
+    const store = await KvStore.open(rows);
+    for (let i = 0; i < 2; i++) {
+      write(store, (txn) => {
+        for (let key = 0; key < 1000; key++) txn.put(k(`${key}`), Buffer.from('v'), NO_LEASE);
+      });
+    }
+    const scans = vi.spyOn(rows, 'scan').mock;
+    expect((await history(store, 2, 3, 1)).events).toHaveLength(1000);
+    expect(scans.calls.length).toBeLessThanOrEqual(10);
+    const pages = await Promise.all(scans.results.map(({ value }) => value));
+    expect(pages.flat().length).toBeLessThan(1500);
   });
 
   it('stops at the byte limit, but never inside a revision', async () => {

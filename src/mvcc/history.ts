@@ -37,8 +37,9 @@ export async function readHistory(
     const page = await rows.scan({
       from: start,
       to: firstRowOf(to + 1),
-      // One extra row shows whether the last revision is complete.
-      limit: Math.min(revisionsMax + 1, limits.scanPageRowsMax),
+      // The first page expects one row per revision, and one more shows whether the last revision
+      // is complete. Each further page doubles the rows read, because a revision may have many.
+      limit: Math.min(revisionsMax + 1 + events.length, limits.scanPageRowsMax),
       bytesMax: Math.max(limits.watchCatchUpBytesMax - bytes, 0) + EXTRA_BYTES,
     });
     const last = page.at(-1);
