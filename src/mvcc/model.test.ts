@@ -3,7 +3,7 @@
  * compactions, aborts, and restarts from index checkpoints of any age.
  */
 
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import type { Random } from '../base/ports.ts';
@@ -17,6 +17,9 @@ import { FROM_KEY } from './key-range.ts';
 import { type ReadOptions, readOptions } from './range.ts';
 import { KvStore } from './store.ts';
 import type { WriteTxn } from './write-txn.ts';
+
+// With small leaves, the model's few keys fill several.
+vi.mock('./leaf.ts', async (original) => ({ ...(await original<object>()), LEAF_KEYS_MAX: 4 }));
 
 const NONE = '' as Key;
 

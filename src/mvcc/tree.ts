@@ -20,9 +20,9 @@ import { LEAF_KEYS_MAX, Leaf, type Part } from './leaf.ts';
 
 /** The maximum number of entries in a leaf, and of children in an inner node. */
 const NODE_MAX = LEAF_KEYS_MAX;
-const NODE_MIN = 20;
+const NODE_MIN = Math.ceil((5 / 16) * NODE_MAX);
 /** Children per inner node in a bulk-built tree, which leaves space for insertions. */
-const NODE_FILLED = 48;
+const NODE_FILLED = (3 / 4) * NODE_MAX;
 
 interface Inner {
   readonly leaf: false;

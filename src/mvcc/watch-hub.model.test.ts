@@ -3,7 +3,7 @@
  * moment, with compactions, and with every read of history stretched out between other events.
  */
 
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { Gate, GatedRows } from '../../test/support/gate.ts';
 import { limits } from '../base/limits.ts';
 import type { Random } from '../base/ports.ts';
@@ -18,6 +18,9 @@ import { type Watcher, WatchHub, type WatchSink } from './watch-hub.ts';
 const KEYS = ['a', 'a\x00', 'ab', 'b', 'ba', 'c', '\xff'] as Key[];
 const ENDS = ['' as Key, '' as Key, FROM_KEY, ...KEYS];
 const never = new AbortController().signal;
+
+// With small leaves, the model's few keys fill several.
+vi.mock('./leaf.ts', async (original) => ({ ...(await original<object>()), LEAF_KEYS_MAX: 4 }));
 
 // Small limits, so that a short history needs many batches and some revisions are too large.
 Object.assign(limits, { watchCatchUpRevisionsMax: 10, watchEventsAtOnceMax: 5 });
