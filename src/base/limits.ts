@@ -150,6 +150,10 @@ export const limits = {
    * behind instead, and read the events as they catch up.
    */
   watchEventsAtOnceMax: 5000,
+  /** For at most this long, a watcher that has fallen behind keeps its history from deletion. */
+  watchHoldMsMax: 30_000,
+  /** A watcher loses that history once its client has read nothing for this long. */
+  watchStallMs: 1000,
   /** Batched watch events are delivered as soon as they reach this size. */
   watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
@@ -171,6 +175,8 @@ export const limits = {
   /** The most requests that one watch stream queues while its auth token is being resolved. */
   watchRequestsHeldMax: 1000,
   watchesPerStreamMax: 100_000,
+  /** The most upstream watch streams that a proxy pauses. Each may buffer its 4 MiB window. */
+  proxyPausedStreamsMax: Math.floor(withinMemory(512 * MIB, 1 / 8) / (4 * MIB)),
   /** The most keys that a long task, such as a large range read, visits before it may yield. */
   stepKeysMax: 500,
   /** A step of a long read ends once it has read this many bytes. */
@@ -245,6 +251,8 @@ export const limits = {
   jsonOverheadBytes: 1 * MIB,
   /** A response larger than this is converted to JSON in chunks instead of all at once. */
   jsonWholeBytesMax: 1 * MIB,
+  /** A stream converts a long response at once if it and the unsent lines are within this size. */
+  jsonAtOnceBytesMax: 6 * MIB,
   /** Simple tokens kept, at about 200 bytes each. The least recently used are evicted. */
   simpleTokensMax: 250_000,
   /** Size of the cache of verified JWTs, in entries of about 1 KiB. */

@@ -390,17 +390,21 @@ export class KvStore {
 
   /**
    * Reads the events of the revisions `from` to `to`, inclusive, in order. It may stop early
-   * between two revisions, to bound the result. The caller then continues at `next`.
+   * between two revisions, to bound the result. The caller then continues at `next`. If the caller
+   * has pinned `from` with `hold`, it sets `isHeld`, and may read compacted revisions.
    */
   async eventsBetween(
     from: Revision,
     to: Revision,
     revisionsMax: number = limits.watchCatchUpRevisionsMax,
+    isHeld = false,
   ): Promise<History | EtcdError> {
     assert(to <= this.#revision, 'history ends at the current revision');
-    if (from < this.#compactRevision) return errors.compacted;
+    // A hold may end during the read, which is valid until the physical compaction begins.
+    const isGone = (): boolean => from < (isHeld ? this.#compactor.begun : this.#compactRevision);
+    if (isGone()) return errors.compacted;
     const history = await readHistory(this.#rows, { from, to, revisionsMax }, this.#yieldToLoop);
-    return from < this.#compactRevision ? errors.compacted : history;
+    return isGone() ? errors.compacted : history;
   }
 
   /**

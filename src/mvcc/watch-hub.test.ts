@@ -254,6 +254,89 @@ describe('many watchers', () => {
   });
 });
 
+describe('a live watcher that the hub makes lag', () => {
+  /** Writes revision 2, which is too large to deliver at once, and compacts two revisions later. */
+  function compactBehindLargeRevision(): void {
+    write(...Array.from({ length: limits.watchEventsAtOnceMax }, (_, i) => `+${i}`), '+a');
+    write('+a');
+    write('+a');
+    expect(store.compact(4)).toBeNull();
+    void store.runCompaction(noPause, never);
+  }
+
+  it('keeps its history from a compaction, unlike a watcher that starts in the past', async () => {
+    const late = new Sink();
+    hub.watch(k('a'), NONE, 0, sink);
+    compactBehindLargeRevision();
+    hub.watch(k('a'), NONE, 2, late);
+    await breath.openUntilQuiet();
+    expect([sink.seen, sink.ended]).toEqual([['+a@2', '+a@3', '+a@4'], []]);
+    expect([late.seen, late.ended]).toEqual([[], [4]]);
+    await store.whenCompacted(never);
+  });
+
+  it('keeps it if the turn ended before its delivery', async () => {
+    const sinks = Array.from({ length: 100 }, () => new Sink());
+    for (const each of sinks) hub.watch(k('a'), NONE, 0, each);
+    msPerLook = limits.watchTurnMs;
+    write('+a');
+    write('+a');
+    expect(hub.laggingCount).toBeGreaterThan(0);
+    expect(store.compact(3)).toBeNull();
+    await breath.openUntilQuiet();
+    for (const { seen } of sinks) expect(seen).toEqual(['+a@2', '+a@3']);
+  });
+
+  it.each<[string, (watcher: Watcher) => unknown]>([
+    ['it is cancelled', (watcher) => hub.cancel(watcher)],
+    ['its client has stalled', (watcher) => hub.stalled(watcher)],
+    ['a snapshot replaces the store', async () => hub.follow(await KvStore.open(new GatedRows()))],
+    [
+      'it is blocked by a sink that reports no stalls',
+      () => {
+        sink.isFull = true;
+        return breath.openUntilQuiet();
+      },
+    ],
+    [
+      'its time is up',
+      () => {
+        nowMs += limits.watchHoldMsMax;
+        hub.tick();
+      },
+    ],
+  ])('delays the deletion of rows until %s', async (_, end) => {
+    const watcher = hub.watch(k('a'), NONE, 0, sink);
+    compactBehindLargeRevision();
+    nowMs += limits.watchHoldMsMax - 1;
+    hub.tick();
+    await settle();
+    expect(store.compactionPending).toBe(true);
+    await end(watcher);
+    await settle();
+    expect(store.compactionPending).toBe(false);
+  });
+
+  it('holds only the history that it has not passed yet', async () => {
+    Object.assign(sink, { catchUpBytesMax: 1, reportsStalls: true });
+    sink.onDeliver = () => {
+      sink.isFull = sink.seen.length === 2;
+    };
+    hub.watch(k('a'), NONE, 0, sink);
+    write(...Array.from({ length: limits.watchEventsAtOnceMax }, (_, i) => `+${i}`), '+a');
+    write('+a');
+    write('+a');
+    await breath.openUntilQuiet();
+    expect([sink.seen, hub.laggingCount]).toEqual([['+a@2', '+a@3'], 1]);
+    hub.tick();
+    await compact(3);
+    expect(store.compact(4)).toBeNull();
+    void store.runCompaction(noPause, never);
+    await settle();
+    expect(store.compactionPending).toBe(true);
+  });
+});
+
 describe('an unsynced watcher', () => {
   it('is not delayed by another that is far behind', async () => {
     const far = new Sink();

@@ -5,7 +5,8 @@
  * A watcher is a cursor, `nextRevision`. It is live (etcd: synced) and gets events as they are
  * applied, catching up (etcd: unsynced) from history, or blocked by a full sink. A live watcher
  * also falls behind when delivery to all watchers takes too long. So a slow client costs only a
- * cursor, and no put waits for thousands of deliveries.
+ * cursor, and no put waits for thousands of deliveries. A live watcher that falls behind holds its
+ * history (`history-holds.ts`), unless its client has stopped reading.
  *
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
  * round-robin, so a watcher far behind does not delay those that lag a little.
@@ -34,6 +35,7 @@ import type { Key, Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import { EventsByKey } from './history.ts';
 import { HistoryCache } from './history-cache.ts';
+import { HistoryHolds, type Holder } from './history-holds.ts';
 import { keyBounds } from './key-range.ts';
 import { RecentEvents } from './recent-events.ts';
 import type { KvStore } from './store.ts';
@@ -44,6 +46,11 @@ export interface WatchSink {
    * default, a call has all of the watcher's events from one read of the history.
    */
   readonly catchUpBytesMax?: number | undefined;
+  /**
+   * Whether the sink calls `WatchHub.stalled` once its client stops reading. Only then does a
+   * blocked watcher hold its history.
+   */
+  readonly reportsStalls?: boolean;
   /**
    * Takes the events of whole revisions, in order; the array may be shared among watchers.
    * `revision` goes into the response header. It is that of the last event for a live watcher, and
@@ -63,7 +70,7 @@ export interface WatchSink {
   failed(watcher: Watcher, error: unknown): void;
 }
 
-export interface Watcher {
+export interface Watcher extends Holder {
   readonly range: Interval;
   readonly sink: WatchSink;
   /** The next revision to deliver. It is not advanced while the watcher is live. */
@@ -116,6 +123,7 @@ export class WatchHub {
   readonly #queued = new Map<Watcher, number>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
   #history = new HistoryCache();
+  #holds: HistoryHolds;
   #catchUp: Promise<void> | null = null;
   /** The events buffered between `beginBatch` and `endBatch`; otherwise null. */
   #batch: Event[] | null = null;
@@ -128,6 +136,7 @@ export class WatchHub {
   constructor(store: KvStore, options: WatchHubOptions) {
     this.#store = store;
     this.#options = options;
+    this.#holds = new HistoryHolds(store);
   }
 
   get watcherCount(): number {
@@ -151,6 +160,7 @@ export class WatchHub {
       nextRevision: startRevision === 0 ? this.#store.revision + 1 : startRevision,
       readAtRevision: NEVER_READ,
       state: 'catching-up',
+      isHeld: false,
     };
     this.#count++;
     const { orderPolicy } = this.#options;
@@ -163,6 +173,7 @@ export class WatchHub {
   cancel(watcher: Watcher): void {
     if (watcher.state === 'ended') return;
     if (watcher.state === 'live') this.#leaveLive(watcher);
+    this.#holds.delete(watcher);
     watcher.state = 'ended';
     this.#count--;
   }
@@ -170,6 +181,16 @@ export class WatchHub {
   /** Unblocks a watcher once its full sink can take events again. */
   resume(watcher: Watcher): void {
     if (watcher.state === 'blocked') this.#place(watcher);
+  }
+
+  /** Lets compactions delete the history of a watcher whose client has stopped reading. */
+  stalled(watcher: Watcher): void {
+    this.#holds.delete(watcher);
+  }
+
+  /** Frees the history that lagging watchers have passed, or held for too long. Call it often. */
+  tick(): void {
+    this.#holds.tick(this.#options.monotonic());
   }
 
   /**
@@ -296,6 +317,9 @@ export class WatchHub {
     this.#history = new HistoryCache();
     this.#recent.clear();
     this.#allFallBehind(revision + 1);
+    // The holds are on the former store, and the new one may lack their revisions.
+    this.#holds.clear();
+    this.#holds = new HistoryHolds(store);
   }
 
   /** Stops catching up. Resolves when history is no longer being read. */
@@ -339,6 +363,7 @@ export class WatchHub {
       this.#leaveLive(watcher);
       watcher.nextRevision = first;
       watcher.state = 'blocked';
+      if (watcher.sink.reportsStalls) this.#holds.add(watcher, this.#options.monotonic());
     }
   }
 
@@ -359,6 +384,7 @@ export class WatchHub {
   }
 
   #goLive(watcher: Watcher): void {
+    this.#holds.delete(watcher);
     watcher.state = 'live';
     watcher.readAtRevision = NEVER_READ;
     this.#liveCount++;
@@ -377,6 +403,7 @@ export class WatchHub {
   #fallBehind(watcher: Watcher, nextRevision: Revision): void {
     this.#leaveLive(watcher);
     watcher.nextRevision = nextRevision;
+    this.#holds.add(watcher, this.#options.monotonic());
     this.#place(watcher);
   }
 
@@ -384,9 +411,11 @@ export class WatchHub {
     const live = this.#live.values();
     this.#live = new IntervalTree();
     this.#liveCount = 0;
+    const nowMs = this.#options.monotonic();
     for (const watchers of live) {
       for (const watcher of watchers) {
         watcher.nextRevision = Math.max(watcher.nextRevision, nextRevision);
+        this.#holds.add(watcher, nowMs);
         this.#place(watcher);
       }
     }
@@ -489,7 +518,12 @@ export class WatchHub {
 
   async #read(from: Revision, count: number): Promise<EventsByKey | null> {
     const store = this.#store;
-    const history = await store.eventsBetween(from, store.revision, count);
+    const history = await store.eventsBetween(
+      from,
+      store.revision,
+      count,
+      this.#holds.covers(from),
+    );
     // Discard the read if a snapshot replaced the store meanwhile. If the revisions were compacted,
     // the next round cancels the watchers that need them.
     if (history instanceof EtcdError || store !== this.#store) return null;
@@ -497,9 +531,10 @@ export class WatchHub {
   }
 
   /**
-   * Cancels the watchers that need a compacted revision, and returns the revisions to read for the
-   * others. The first remaining watcher determines the read's length. The read is extended
-   * backwards by up to that length, so that watchers slightly further behind can share it.
+   * Cancels the watchers that need a compacted revision without holding it, and returns the
+   * revisions to read for the others. The first remaining watcher determines the read's length.
+   * The read is extended backwards by up to that length, so that watchers slightly further behind
+   * can share it.
    */
   #neededBy(group: ReadonlySet<Watcher>): { from: Revision; count: number } | null {
     const { compactRevision } = this.#store;
@@ -509,7 +544,7 @@ export class WatchHub {
     for (const watcher of group) {
       const { state, nextRevision, readAtRevision } = watcher;
       if (state !== 'catching-up') continue;
-      if (nextRevision < compactRevision) {
+      if (nextRevision < compactRevision && !watcher.isHeld) {
         this.cancel(watcher);
         watcher.sink.compacted(watcher, compactRevision);
       } else if (first === null) {
@@ -550,6 +585,7 @@ export class WatchHub {
       if (!isTaken) {
         watcher.nextRevision = first.revision;
         watcher.state = 'blocked';
+        if (!sink.reportsStalls) this.#holds.delete(watcher);
         return;
       }
       this.#eventsSent += own.length;

@@ -20,6 +20,9 @@ const PIECE_OVERHEAD_BYTES = 128;
 const UNRESERVED_BYTES_MAX = 1024;
 /** Once more than this fraction of a budget is in use, streams buffer as little as they can. */
 const TIGHT_SHARE = 1 / 4;
+/** The estimated size of the field names and numbers of one key-value pair in JSON. */
+const JSON_PAIR_BYTES = 80;
+const BASE64_EXPANSION = 4 / 3;
 const LOGGED_PATH_LENGTH_MAX = 200;
 /**
  * A client that has stopped reading a stream may be paused altogether. Input that arrives at least
@@ -164,6 +167,8 @@ interface Connection {
 
 export class ConnectionAccount {
   readonly memory: ResponseMemory;
+  /** The bytes that all calls hold for the client to read. */
+  unreadBytes = 0;
   readonly #connection: Connection;
   readonly #calls = new Set<CallAccount>();
   #progressMs = 0;
@@ -311,6 +316,8 @@ export class CallAccount {
   readonly connection: ConnectionAccount;
   /** Whether the call has had to wait for memory or for a slot under a concurrency limit. */
   hasWaited = false;
+  /** Whether the transport converts a stream's responses to JSON, which makes them larger. */
+  isJson = false;
   readonly #memory: ResponseMemory;
   readonly #target: ResponseTarget;
   readonly #askedMs: number;
@@ -324,6 +331,10 @@ export class CallAccount {
   #waiting: { readonly sizeClass: ResponseClass; readonly wake: () => void } | null = null;
   #held: Set<Held<Message>> | null = null;
   #heldBytes = 0;
+  /** The factor by which JSON enlarges the response that was last estimated. */
+  #expansion = 1;
+  /** The estimated size of the responses that await their conversion to JSON. */
+  #convertingBytes = 0;
   #progressMs = 0;
   #isClosed = false;
 
@@ -337,6 +348,10 @@ export class CallAccount {
 
   get isClosed(): boolean {
     return this.#isClosed || this.connection.isClosed;
+  }
+
+  get isConverting(): boolean {
+    return this.#convertingBytes > 0;
   }
 
   // --- Methods for the code that builds responses ---
@@ -353,6 +368,14 @@ export class CallAccount {
 
   get hasTurn(): boolean {
     return this.#reserved?.isTurn === true;
+  }
+
+  /** Estimates the size on the wire of a message that has `bytes` and key-value `pairs`. */
+  estimate(bytes: number, pairs: number): number {
+    if (!this.isJson) return bytes;
+    const jsonBytes = Math.ceil(BASE64_EXPANSION * bytes) + pairs * JSON_PAIR_BYTES;
+    this.#expansion = jsonBytes / bytes;
+    return jsonBytes;
   }
 
   /**
@@ -464,6 +487,26 @@ export class CallAccount {
   // --- Methods for the transports that send responses ---
 
   /**
+   * Charges the JSON that a message of `messageBytes` will become, until the returned function is
+   * called. The message has been admitted, so it is never refused.
+   */
+  convert(messageBytes: number): () => void {
+    const bytes = Math.ceil(messageBytes * this.#expansion);
+    const sizeClass = this.#admitted ?? this.#memory.classOf(bytes, this.kind);
+    this.#convertingBytes += bytes;
+    sizeClass.charge(this.connection, bytes);
+    sizeClass.noteSize(this.#chargedBytes);
+    return () => {
+      this.#convertingBytes -= bytes;
+      sizeClass.charge(this.connection, -bytes);
+    };
+  }
+
+  get #chargedBytes(): number {
+    return this.#heldBytes + this.#convertingBytes + (this.#reserved?.bytes ?? 0);
+  }
+
+  /**
    * Charges an unsent `piece` of a response to this call, until `drop` is called. If that puts the
    * size class far over budget, the connection that holds the most is closed, possibly this one.
    */
@@ -475,7 +518,7 @@ export class CallAccount {
     this.#held ??= new Set();
     this.#held.add(held);
     this.#count(held, 1);
-    sizeClass.noteSize(this.#heldBytes + (this.#reserved?.bytes ?? 0));
+    sizeClass.noteSize(this.#chargedBytes);
     sizeClass.checkOverflow();
     return held;
   }
@@ -516,7 +559,7 @@ export class CallAccount {
     const stoppedMs = this.hasWaited ? this.#askedMs : this.#progressMs;
     const isPaused = connection.inputMs < stoppedMs + SIGN_OF_LIFE_MS;
     const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
-    if (this.#memory.tickMs - this.#lastProgressMs() < allowedMs) return false;
+    if (this.#memory.tickMs - this.lastProgressMs < allowedMs) return false;
     const held = [...(this.#held ?? [])];
     if (!held.some((one) => sizeClass === undefined || one.sizeClass === sizeClass)) return false;
     connection.report(this.method, 'stalled', this.#heldBytes);
@@ -526,7 +569,7 @@ export class CallAccount {
   }
 
   /** When the client last read from this call's response, or from one that it may read first. */
-  #lastProgressMs(): number {
+  get lastProgressMs(): number {
     const { progressMs, reading } = this.connection;
     // If the stream's flow-control window is open, this response is only queued behind others on
     // the connection, so reading any of them counts as progress.
@@ -551,6 +594,7 @@ export class CallAccount {
       if (before > 0 && before + step > 0) sharedBytes += partBytes;
     }
     this.#heldBytes += bytes;
+    this.connection.unreadBytes += bytes;
     if (this.#heldBytes === 0 || this.#heldBytes === bytes) this.#track();
     sizeClass.charge(this.connection, bytes, sharedBytes);
   }

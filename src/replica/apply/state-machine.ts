@@ -91,7 +91,14 @@ export interface View {
    */
   readonly hub: Pick<
     WatchHub,
-    'watch' | 'cancel' | 'resume' | 'watcherCount' | 'laggingCount' | 'eventsSent'
+    | 'watch'
+    | 'cancel'
+    | 'resume'
+    | 'stalled'
+    | 'tick'
+    | 'watcherCount'
+    | 'laggingCount'
+    | 'eventsSent'
   >;
   readonly rows: Pick<StagedRows, 'liveRows' | 'liveBytes' | 'peakBytes' | 'forgetPeak'>;
   readonly counts: MvccCounts;

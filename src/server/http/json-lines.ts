@@ -24,9 +24,6 @@ export interface LineSink {
   end(error: EtcdError | null): void;
 }
 
-/** A long response is converted at once if it and the stream's unsent lines are within this size. */
-export const AT_ONCE_BYTES_MAX = 6 * 1024 * 1024;
-
 /** Caches the JSON line of each long message, since watchers of the same events share a message. */
 const sharedLines = new WeakMap<Message, LongLine>();
 /**
@@ -46,16 +43,20 @@ const LINE_TOO_LONG = new EtcdError(
   'etcdserver: response is too large for a JSON stream; use gRPC, or a watch with "fragment"',
 );
 
+interface Queued {
+  readonly message: Message;
+  /** Frees the memory charged for the line, for which other calls wait as if it were unsent. */
+  readonly release: (() => void) | undefined;
+}
+
 export class JsonLines implements ResponseSink {
   readonly #type: string;
   readonly #caller: Caller;
   readonly #sink: LineSink;
   readonly #fail: (error: unknown) => void;
   /** The responses that await their conversion. They count as buffered, which stops the service. */
-  readonly #queue: Message[] = [];
+  readonly #queue: Queued[] = [];
   #queuedBytes = 0;
-  /** Reserves memory for the queue, so that other calls wait as they would for unsent lines. */
-  #account: Caller['account'];
   /** What the service has asked for behind the queue: notice of the drain, or the stream's end. */
   readonly #afterQueue: (() => void)[] = [];
   #hasEnded = false;
@@ -66,6 +67,7 @@ export class JsonLines implements ResponseSink {
     this.#caller = caller;
     this.#sink = sink;
     this.#fail = fail;
+    if (caller.account !== undefined) caller.account.isJson = true;
   }
 
   get bufferedBytes(): number {
@@ -75,14 +77,13 @@ export class JsonLines implements ResponseSink {
   send(message: Message): void {
     const isQuick =
       message.length < limits.stepBytesMax ||
-      this.bufferedBytes + message.length <= AT_ONCE_BYTES_MAX;
+      this.bufferedBytes + message.length <= limits.jsonAtOnceBytesMax;
     if (isQuick && this.#queue.length === 0) {
       return this.#sink.send(lineOf(this.#type, message));
     }
     this.#queuedBytes += message.length;
-    this.#account ??= this.#caller.account?.sibling();
-    this.#account?.reserve(this.#queuedBytes);
-    if (this.#queue.push(message) === 1) void this.#sendQueued();
+    const release = this.#caller.account?.convert(message.length);
+    if (this.#queue.push({ message, release }) === 1) void this.#sendQueued();
   }
 
   onDrain(fn: () => void): void {
@@ -93,7 +94,7 @@ export class JsonLines implements ResponseSink {
   end(error: EtcdError | null): void {
     if (this.#hasEnded) return;
     // An error does not wait for the queue, because the member may be stopping.
-    if (error !== null) this.#queue.length = 0;
+    if (error !== null) this.#dropQueue();
     this.#hasEnded = this.#queue.length === 0;
     if (this.#hasEnded) this.#sink.end(error);
     else this.#afterQueue.push(() => this.end(null));
@@ -101,22 +102,26 @@ export class JsonLines implements ResponseSink {
 
   async #sendQueued(): Promise<void> {
     try {
-      for (let [message] = this.#queue; message !== undefined; [message] = this.#queue) {
+      for (let [first] = this.#queue; first !== undefined; [first] = this.#queue) {
+        const { message } = first;
         const line = longLineOf(this.#type, message);
         do {
           await yieldToLoop();
-          if (this.#caller.cancelled || this.#hasEnded) return;
+          if (this.#caller.cancelled || this.#hasEnded) return this.#dropQueue();
         } while (line.grow());
         this.#sink.send(line.buffers);
-        this.#queue.shift();
+        this.#queue.shift()?.release?.();
         this.#queuedBytes -= message.length;
       }
       for (const next of this.#afterQueue.splice(0)) next();
     } catch (error) {
       this.#fail(error);
-    } finally {
-      this.#account?.release();
+      this.#dropQueue();
     }
+  }
+
+  #dropQueue(): void {
+    for (const { release } of this.#queue.splice(0)) release?.();
   }
 }
 

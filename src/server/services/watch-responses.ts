@@ -44,6 +44,7 @@ type ReadPrevious = (event: Event) => Uint8Array | null;
 interface Receiver {
   readonly id: number;
   readonly prevKv: boolean;
+  readonly watcher: { readonly isHeld: boolean };
 }
 
 const EVENTS_TAG = 90;
@@ -56,7 +57,7 @@ export class EventEncoder {
   readonly #context: Pick<ServiceContext, 'replica'>;
   #last: {
     readonly events: readonly Event[];
-    readonly prevKv: boolean;
+    readonly oldest: Revision | null;
     readonly term: number;
     readonly batch: EventBatch;
     /** Encoded responses by watch ID. IDs repeat, since each stream numbers its watches from 0. */
@@ -68,20 +69,23 @@ export class EventEncoder {
   }
 
   /**
-   * Encodes events, with the previous values that exist now. If they are many or large, it returns
-   * steps. The caller must begin those at once, and abandon them if the store is replaced.
+   * Encodes events, with the previous values that are held or not compacted now. If they are many
+   * or large, it returns steps. The caller must begin those at once, and abandon them if the store
+   * is replaced.
    */
   batch(
     events: readonly Event[],
     revision: Revision,
-    { id, prevKv }: Receiver,
+    receiver: Receiver,
   ): EventBatch | Steps<EventBatch> {
     const { replica } = this.#context;
     const { term } = replica;
+    const { id } = receiver;
+    const oldest = receiver.prevKv ? oldestPrevious(replica.view().store, events, receiver) : null;
     const last = this.#last;
-    const isSame = last?.events === events && last.prevKv === prevKv;
+    const isSame = last?.events === events && last.oldest === oldest;
     if (isSame && last.batch.revision === revision && last.term === term) return last.batch;
-    const previous = prevKv ? previousIn(replica.view().store) : null;
+    const previous = oldest === null ? null : previousIn(replica.view().store, oldest);
     const ends: number[] = [];
     let headerEnd = 0;
     let eventsStart = 0;
@@ -99,8 +103,8 @@ export class EventEncoder {
     const start = first.subarray(eventsStart);
     const bytes = parts.length === 1 ? start : new Pieces([start, ...parts.slice(1)]);
     const batch = { header: first.subarray(0, headerEnd), revision, bytes, ends };
-    if (ends.length < events.length) return this.#complete(batch, events, previous);
-    this.#last = { events, prevKv, term, batch, responses: new Map([[id, response]]) };
+    if (ends.length < events.length) return this.#complete(batch, events, oldest);
+    this.#last = { events, oldest, term, batch, responses: new Map([[id, response]]) };
     return batch;
   }
 
@@ -108,25 +112,25 @@ export class EventEncoder {
   *#complete(
     begun: EventBatch,
     events: readonly Event[],
-    previous: ReadPrevious | null,
+    oldest: Revision | null,
   ): Steps<EventBatch> {
     const { replica } = this.#context;
     const { term } = replica;
     const { store } = replica.view();
     const parts = [...partsOf(begun.bytes)];
     const ends = [...begun.ends];
-    const oldest = must(events[0], 'a batch has events').revision - 1;
-    const release = store.hold(Math.max(oldest, store.compactRevision));
+    const previous = oldest === null ? null : previousIn(store, oldest);
+    const release = oldest === null ? null : store.hold(oldest);
     try {
       while (ends.length < events.length) {
         yield;
         parts.push(...partsOf(encodeInPieces((w) => writeEvents(w, events, previous, ends), null)));
       }
     } finally {
-      release();
+      release?.();
     }
     const batch = { ...begun, bytes: new Pieces(parts), ends };
-    this.#last = { events, prevKv: previous !== null, term, batch, responses: new Map() };
+    this.#last = { events, oldest, term, batch, responses: new Map() };
     return batch;
   }
 
@@ -197,12 +201,21 @@ function splitter(message: Message): (length: number) => Uint8Array[] {
   };
 }
 
-/** Returns a reader of the previous values that are not compacted at this moment. */
-function previousIn(store: StoreView): ReadPrevious {
-  const { compactRevision } = store;
+/** Returns the oldest revision from which the receiver gets the previous values of `events`. */
+function oldestPrevious(
+  store: StoreView,
+  events: readonly Event[],
+  { watcher }: Receiver,
+): Revision {
+  const before = must(events[0], 'a batch has events').revision - 1;
+  return watcher.isHeld ? before : Math.max(before, store.compactRevision);
+}
+
+/** Returns a reader of the previous values from revision `oldest` on. */
+function previousIn(store: StoreView, oldest: Revision): ReadPrevious {
   return ({ type, key, revision, createRevision }) => {
     const isNew = type === 'put' && createRevision === revision;
-    return isNew || revision <= compactRevision ? null : store.pair(key, revision - 1);
+    return isNew || revision <= oldest ? null : store.pair(key, revision - 1);
   };
 }
 

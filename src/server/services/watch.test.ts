@@ -8,6 +8,7 @@ import {
 } from '../../../test/support/services.ts';
 import { must } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
+import { OrderPolicy } from '../../base/order-policy.ts';
 import { EMPTY_KEY, type Key, keyFromText } from '../../base/types.ts';
 import {
   decodeWatchResponse,
@@ -20,6 +21,7 @@ import {
 import { decodeKeyValue } from '../../codec/key-value.ts';
 import { Reader } from '../../codec/wire.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
+import { seededRandom } from '../../platform/random.ts';
 import { HOLD_MS_MAX, RESPONSES_BURST } from './watch-pacer.ts';
 
 const k = keyFromText;
@@ -434,15 +436,60 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 13, events: ['+a=live@13'] }]);
   });
 
-  it('has its watch cancelled if its undelivered revisions are compacted', async () => {
-    create('a');
+  /** Writes three revisions behind a full buffer, and compacts them. */
+  async function compactUndelivered(): Promise<void> {
+    create('a', { prevKv: true });
     taken();
-    stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
-    for (let i = 0; i < 3; i++) await put('a');
+    stream.output.bufferedBytes = 2 * limits.streamBufferedBytesMax;
+    for (const value of '123') await put('a', value);
     await compact(4);
+  }
+
+  /** Reads one byte at a time for `ms`, just often enough not to count as stalled. */
+  async function trickle(ms: number): Promise<void> {
+    const stepMs = 0.8 * limits.watchStallMs;
+    for (let passedMs = 0; passedMs < ms; passedMs += stepMs) {
+      stream.output.bufferedBytes--;
+      await services.clock.advance(stepMs);
+      services.watch.tick(0);
+    }
+  }
+
+  async function drained(): Promise<object[]> {
     stream.output.drain();
     await services.clock.settle();
-    expect(taken()).toEqual([{ watchId: 0, canceled: true, compactRevision: 4, revision: 0 }]);
+    return taken();
+  }
+
+  const COMPACTED = { watchId: 0, canceled: true, compactRevision: 4, revision: 0 };
+
+  it('that has stopped reading does not delay a compaction, which cancels its watch', async () => {
+    await compactUndelivered();
+    await services.clock.advance(limits.watchStallMs);
+    expect(services.store.compactionPending).toBe(false);
+    expect(await drained()).toEqual([COMPACTED]);
+  });
+
+  it('that keeps reading gets compacted events, with their previous values', async () => {
+    await compactUndelivered();
+    await trickle(limits.watchHoldMsMax - limits.watchStallMs);
+    expect(services.store.compactionPending).toBe(true);
+    const events = ['+a=1@2', '+a=2@3(a=1@2)', '+a=3@4(a=2@3)'];
+    expect(await drained()).toEqual([{ watchId: 0, revision: 4, events }]);
+    expect(services.store.compactionPending).toBe(false);
+  });
+
+  it('that keeps reading delays a compaction only for a limited time', async () => {
+    await compactUndelivered();
+    await trickle(limits.watchHoldMsMax + limits.watchStallMs);
+    expect(services.store.compactionPending).toBe(false);
+    expect(await drained()).toEqual([COMPACTED]);
+  });
+
+  it('gets no time to read from a member that imitates etcd', async () => {
+    await begin({ orderPolicy: new OrderPolicy(services.clock, () => seededRandom(1)) });
+    await compactUndelivered();
+    expect(await drained()).toEqual([COMPACTED]);
   });
 
   it('may disconnect while its buffer is full', async () => {
@@ -516,10 +563,16 @@ describe('a busy watch on a member that sends very many responses', () => {
   });
 
   it('gets its events before a cancellation due to compaction', async () => {
+    // The client must count as stalled before the pacer sends the events.
+    const { watchStallMs } = limits;
+    Object.assign(limits, { watchStallMs: 1.25 });
+    onTestFinished(() => void Object.assign(limits, { watchStallMs }));
     await hold();
     stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (let i = 0; i < 2; i++) await put('a');
     await compact(7);
+    await services.clock.advance(limits.watchStallMs);
+    expect(taken()).toEqual([]);
     stream.output.drain();
     await services.clock.settle();
     const canceled = { watchId: 0, canceled: true, compactRevision: 7, revision: 0 };

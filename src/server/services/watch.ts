@@ -11,7 +11,7 @@ import { RequestBudget } from '../../base/flow/memory-budget.ts';
 import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
 import { contiguous, type Message } from '../../base/message.ts';
-import type { Stop } from '../../base/ports.ts';
+import type { Clock, Stop } from '../../base/ports.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Key, Revision } from '../../base/types.ts';
 import {
@@ -34,6 +34,7 @@ import { after } from '../../platform/clock.ts';
 import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
 import type { Input, Output, Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
+import { StallTimer } from './stall-timer.ts';
 import { type PacedWatch, WatchPacer } from './watch-pacer.ts';
 import { type EventBatch, EventEncoder, encodeResponse } from './watch-responses.ts';
 
@@ -80,15 +81,24 @@ interface Shared {
   readonly budget: RequestBudget;
   readonly encoder: EventEncoder;
   readonly pacer: WatchPacer;
+  readonly socketClock: Clock;
 }
 
-/** `isPaced` enables the merging of responses under load. See `WatchPacer`. */
-export function createWatch(context: ServiceContext, isPaced: boolean): WatchService {
+/**
+ * `isPaced` enables the merging of responses under load. See `WatchPacer`. `socketClock` is a real
+ * clock, if a test controls the member's.
+ */
+export function createWatch(
+  context: ServiceContext,
+  isPaced: boolean,
+  socketClock = context.clock,
+): WatchService {
   const streams = new Set<WatchStream>();
   const shared: Shared = {
     budget: new RequestBudget(),
     encoder: new EventEncoder(context),
     pacer: new WatchPacer(context.clock, isPaced && behaviorOf(context.config).keepsOrder),
+    socketClock,
   };
   return {
     watch(caller, output) {
@@ -99,6 +109,7 @@ export function createWatch(context: ServiceContext, isPaced: boolean): WatchSer
     streamCount: () => streams.size,
     tick(nowMs) {
       shared.encoder.clear();
+      context.replica.view().hub.tick();
       for (const stream of streams) stream.tick(nowMs);
     },
   };
@@ -119,6 +130,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
    */
   readonly #blocked = new Set<Watcher>();
   readonly #queue: WatcherQueue<Watcher> | undefined;
+  readonly #stallTimer: StallTimer;
   /** Watches that have lost read permission. The next tick cancels them. */
   #denied: Watch[] = [];
   /** The auth revision at which the permissions of all watches were last checked. */
@@ -141,7 +153,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   constructor(
     context: ServiceContext,
-    { budget, encoder, pacer }: Shared,
+    { budget, encoder, pacer, socketClock }: Shared,
     caller: Caller,
     output: Output<Message>,
     onClose: () => void,
@@ -154,6 +166,14 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#output = output;
     this.#onClose = onClose;
     this.#queue = caller.account && new WatcherQueue(caller.account, this.#resume);
+    this.#stallTimer = new StallTimer(socketClock, {
+      output,
+      account: caller.account,
+      isWaiting: () => this.#isWaiting,
+      onStall: () => {
+        for (const watcher of this.#byWatcher.keys()) context.replica.view().hub.stalled(watcher);
+      },
+    });
     // As in etcd, add up to 10% of jitter, so that streams do not all report at once.
     const { progressNotifyMs } = effective(context.config);
     const jitterMs = Math.max(1, Math.floor(progressNotifyMs / 10));
@@ -199,9 +219,15 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   close(): void {
     this.#closed = true;
+    this.#stallTimer.stop();
     this.#stopProgressTimer?.();
     for (const watch of this.#watches.values()) this.#remove(watch);
     this.#onClose();
+  }
+
+  /** A member that imitates etcd gives a client with a full stream no time to read it. */
+  get reportsStalls(): boolean {
+    return this.#context.orderPolicy === undefined;
   }
 
   get catchUpBytesMax(): number {
@@ -223,6 +249,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       this.#queue?.leave(watcher);
       this.#blocked.add(watcher);
       this.#resumeOnDrain();
+      this.#stallTimer.start();
       return false;
     }
     const wantsAll = watch.wantsPut && watch.wantsDelete;
@@ -257,9 +284,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #admit(watch: Watch, events: readonly Event[], batch: EventBatch): boolean {
     const { watcher } = watch;
     const turnBytes = this.#queue?.leave(watcher) ?? 0;
-    if (this.#caller.account?.admit(batch.bytes.length, turnBytes) === false) {
+    const { account } = this.#caller;
+    const pairs = events.length * (watch.prevKv ? 2 : 1);
+    const bytes = account?.estimate(batch.bytes.length, pairs) ?? 0;
+    if (account?.admit(bytes, turnBytes) === false) {
+      this.#stallTimer.start();
       if (events[0]?.revision === events.at(-1)?.revision) {
-        this.#queue?.wait(watcher, batch.bytes.length);
+        this.#queue?.wait(watcher, bytes);
       } else {
         // Retry with fewer revisions instead of waiting for memory. Previous values can make a
         // batch much larger than its events, so this may take several attempts.
@@ -490,6 +521,12 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     for (const watch of this.#watches.values()) if (!this.#isSynced(watch)) return;
     for (const watch of this.#watches.values()) this.#pacer.release(watch);
     this.#send({ header: this.#header(), watchId: NO_WATCH_ID });
+  }
+
+  /** Whether a watcher holds its history while it waits for the client or for memory. */
+  get #isWaiting(): boolean {
+    for (const { isHeld } of this.#byWatcher.keys()) if (isHeld) return true;
+    return false;
   }
 
   get #isFull(): boolean {
