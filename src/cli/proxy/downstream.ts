@@ -69,7 +69,12 @@ export class Downstream {
 
   /** Whether too many response bytes are buffered because the client reads too slowly. */
   get isFull(): boolean {
-    return this.#call.bufferedBytes > this.account.connection.memory.streamBytesMax;
+    return this.excessBytes > 0;
+  }
+
+  /** The response bytes that are buffered beyond the stream's limit. */
+  get excessBytes(): number {
+    return this.#call.bufferedBytes - this.account.connection.memory.streamBytesMax;
   }
 
   /** Returns up to `count` requests, waiting while `isFull`. Returns none at the end of input. */

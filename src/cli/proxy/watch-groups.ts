@@ -1,5 +1,5 @@
 /**
- * Coalesces watches: watchers with the same token, range and options share one upstream watch.
+ * Coalesces watches: watchers with the same source, range and options share one upstream watch.
  *
  * Invariant: a group's `next` revision is at most that of each of its watchers. The response to a
  * progress request advances no `next`, since it can overtake events
@@ -8,6 +8,7 @@
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import type { Stop } from '../../base/ports.ts';
 import { finish } from '../../base/steps.ts';
 import type { Subscription } from '../../client/requester.ts';
 import { NEVER } from '../../client/waits.ts';
@@ -18,8 +19,14 @@ import { inTurns } from '../../platform/clock.ts';
 import { chunksFrom, chunksOf, type EventChunk } from './event-chunks.ts';
 import type { Upstream } from './upstream.ts';
 
-export interface Watcher {
+/** Identifies an upstream Watch stream, which is open while it has watchers. */
+export interface Source {
+  readonly id: number;
   readonly token: string | undefined;
+}
+
+export interface Watcher {
+  readonly source: Source;
   readonly request: WatchCreateRequest;
   /** The first revision that the watcher has not seen. */
   next: number;
@@ -35,23 +42,30 @@ export interface Watcher {
 
 interface Group {
   readonly key: string;
-  readonly token: string | undefined;
+  readonly source: Source;
   readonly watchers: Set<Watcher>;
   readonly subscription: Subscription;
   next: number;
+  /** Whether events have arrived that the watchers have yet to get. */
+  isEncoding: boolean;
 }
+
+const ANONYMOUS: Source = { id: 0, token: undefined };
 
 export class WatchGroups {
   eventsCoalesced = 0;
   readonly #upstream: Upstream;
   /**
-   * The groups, keyed by token, range and options. Groups with the same key are at different
+   * The groups, keyed by source, range and options. Groups with the same key are at different
    * revisions, and merge when one catches up with another.
    */
   readonly #groups = new Map<string, Set<Group>>();
   readonly #groupOf = new Map<Watcher, Group>();
-  readonly #byToken = new Map<string | undefined, { readonly mux: WatchMux; groups: number }>();
+  readonly #bySource = new Map<Source, { readonly mux: WatchMux; groups: number }>();
+  /** The sources that are paused for their clients, each with the function that resumes it. */
+  readonly #paused = new Map<Source, Stop>();
   #groupCount = 0;
+  #lastSourceId = 0;
 
   constructor(upstream: Upstream) {
     this.#upstream = upstream;
@@ -62,20 +76,44 @@ export class WatchGroups {
   }
 
   /**
+   * Returns the source for a client's stream. Clients without a token share one. A stream with a
+   * token gets its own, which it can pause: once the token has expired, a watch that was cancelled
+   * upstream could not be created again.
+   */
+  sourceFor(token: string | undefined): Source {
+    return token === undefined ? ANONYMOUS : { id: ++this.#lastSourceId, token };
+  }
+
+  /** Pauses `source` until `resume`. Returns false if it is shared, or too many are paused. */
+  pause(source: Source): boolean {
+    if (this.#paused.has(source)) return true;
+    const stream = this.#bySource.get(source);
+    if (source === ANONYMOUS || stream === undefined) return false;
+    if (this.#paused.size >= limits.proxyPausedStreamsMax) return false;
+    this.#paused.set(source, stream.mux.pause());
+    return true;
+  }
+
+  resume(source: Source): void {
+    this.#paused.get(source)?.();
+    this.#paused.delete(source);
+  }
+
+  /**
    * Adds the watcher to a group. `revision` must not exceed the cluster's current revision. A
    * watcher whose `next` revision is 0 gets only new events.
    */
   attach(watcher: Watcher, revision: number): void {
     const { key, rangeEnd, filters, prevKv } = watcher.request;
     const shared = { key, rangeEnd, filters, prevKv, progressNotify: true };
-    const name = JSON.stringify([watcher.token, shared]);
+    const name = JSON.stringify([watcher.source.id, shared]);
     const newestFirst = [...(this.#groups.get(name) ?? [])].sort((a, b) => b.next - a.next);
     watcher.next ||= Math.max(revision + 1, newestFirst[0]?.next ?? 0);
     const group =
       newestFirst.find(({ next }) => next <= watcher.next) ??
       // Start no later than `revision`, because etcd ignores progress requests on a stream with a
       // watch that starts in the future.
-      this.#open(name, watcher.token, shared, Math.max(1, Math.min(watcher.next, revision)));
+      this.#open(name, watcher.source, shared, Math.max(1, Math.min(watcher.next, revision)));
     this.#join(group, watcher);
   }
 
@@ -90,12 +128,14 @@ export class WatchGroups {
     const siblings = this.#groups.get(group.key);
     siblings?.delete(group);
     if (siblings?.size === 0) this.#groups.delete(group.key);
-    const stream = this.#byToken.get(group.token);
-    if (stream !== undefined && --stream.groups === 0) this.#byToken.delete(group.token);
+    const stream = this.#bySource.get(group.source);
+    if (stream === undefined || --stream.groups > 0) return;
+    this.#bySource.delete(group.source);
+    this.resume(group.source);
   }
 
-  requestProgress(token: string | undefined): void {
-    this.#byToken.get(token)?.mux.requestProgress();
+  requestProgress(source: Source): void {
+    this.#bySource.get(source)?.mux.requestProgress();
   }
 
   #join(group: Group, watcher: Watcher): void {
@@ -103,19 +143,15 @@ export class WatchGroups {
     this.#groupOf.set(watcher, group);
   }
 
-  #open(
-    key: string,
-    token: string | undefined,
-    request: Partial<WatchCreateRequest>,
-    next: number,
-  ): Group {
+  #open(key: string, source: Source, request: Partial<WatchCreateRequest>, next: number): Group {
     const { connection, prefix } = this.#upstream;
+    const { token } = source;
     const metadata = token === undefined ? {} : { token };
-    const stream = this.#byToken.get(token) ?? {
+    const stream = this.#bySource.get(source) ?? {
       mux: new WatchMux(connection, { metadata }),
       groups: 0,
     };
-    this.#byToken.set(token, stream);
+    this.#bySource.set(source, stream);
     stream.groups++;
     const sink = {
       message: (response: WatchResponse) => this.#receive(group, response),
@@ -126,7 +162,14 @@ export class WatchGroups {
       sink,
       { timeoutMs: NEVER },
     );
-    const group: Group = { key, token, watchers: new Set(), subscription, next };
+    const group: Group = {
+      key,
+      source,
+      watchers: new Set(),
+      subscription,
+      next,
+      isEncoding: false,
+    };
     this.#groups.set(key, (this.#groups.get(key) ?? new Set<Group>()).add(group));
     this.#groupCount++;
     return group;
@@ -137,7 +180,7 @@ export class WatchGroups {
     if (created && canceled) return this.#fail(group, response.cancelReason);
     if (created) return;
     if (!canceled && response.watchId === NO_WATCH_ID) {
-      for (const watcher of group.watchers) watcher.report(response);
+      if (!group.isEncoding) for (const watcher of group.watchers) watcher.report(response);
       return;
     }
     if (!canceled) return this.#encode(group, response);
@@ -150,19 +193,23 @@ export class WatchGroups {
     }
   }
 
-  /** Broadcasts a response. Many events take several turns, during which the watch is paused. */
+  /** Broadcasts a response. Many events take several turns, during which its source is paused. */
   #encode(group: Group, response: WatchResponse): void {
     const steps = chunksOf(response.events, this.#upstream.prefix?.event);
     if (response.events.length <= limits.txnEventsMax) {
       return this.#broadcast(group, response, finish(steps));
     }
-    group.subscription.pause();
+    const resume = this.#bySource.get(group.source)?.mux.pause();
+    group.isEncoding = true;
     inTurns(steps)
       .then((chunks) => {
         if (group.watchers.size > 0) this.#broadcast(group, response, chunks);
-        group.subscription.resume();
       })
-      .catch((error: unknown) => this.#fail(group, this.#upstream.statusOf(error).message));
+      .catch((error: unknown) => this.#fail(group, this.#upstream.statusOf(error).message))
+      .finally(() => {
+        group.isEncoding = false;
+        resume?.();
+      });
   }
 
   #broadcast(group: Group, response: WatchResponse, chunks: readonly EventChunk[]): void {

@@ -24,12 +24,13 @@ import type { Downstream } from './downstream.ts';
 import { type EventChunk, responseOf } from './event-chunks.ts';
 import { ProgressRequests } from './progress-requests.ts';
 import type { Upstream } from './upstream.ts';
-import type { Watcher, WatchGroups } from './watch-groups.ts';
+import type { Source, Watcher, WatchGroups } from './watch-groups.ts';
 
 export class WatchStream {
   readonly #client: Downstream;
   readonly #upstream: Upstream;
   readonly #groups: WatchGroups;
+  readonly #source: Source;
   readonly #watchers = new Map<number, Watcher>();
   /** Watchers detached from their groups until the client has read its buffered responses. */
   readonly #blocked = new Set<Watcher>();
@@ -37,14 +38,17 @@ export class WatchStream {
   readonly #progress: ProgressRequests;
   #header: ResponseHeader = decode(decodeResponseHeader, new Uint8Array(0));
   #nextId = 0;
+  /** The largest response that is part of the client's current backlog. */
+  #largestBytes = 0;
 
   constructor(client: Downstream, upstream: Upstream, groups: WatchGroups) {
     this.#client = client;
     this.#upstream = upstream;
     this.#groups = groups;
+    this.#source = groups.sourceFor(client.metadata['token']);
     this.#progress = new ProgressRequests(upstream.connection.waits, {
       watchers: this.#watchers,
-      requestProgress: () => groups.requestProgress(client.metadata['token']),
+      requestProgress: () => groups.requestProgress(this.#source),
       send: (response) => this.#send(response),
     });
     client.signal.addEventListener('abort', () => {
@@ -54,6 +58,7 @@ export class WatchStream {
     const resume = (watcher: Watcher): void => groups.attach(watcher, watcher.next - 1);
     this.#queue = new WatcherQueue(client.account, resume);
     client.onDrain = () => {
+      groups.resume(this.#source);
       for (const watcher of this.#blocked) resume(watcher);
       this.#blocked.clear();
     };
@@ -85,7 +90,7 @@ export class WatchStream {
     while (this.#watchers.has(this.#nextId)) this.#nextId++;
     const watchId = request.watchId || this.#nextId++;
     const watcher: Watcher = {
-      token: this.#client.metadata['token'],
+      source: this.#source,
       request,
       next: request.startRevision,
       deliver: (response, chunks) => this.#deliver(watcher, watchId, response, chunks),
@@ -133,18 +138,28 @@ export class WatchStream {
     if (canceled) {
       this.#send({ ...response, watchId });
       this.#forget(watchId);
-    } else if (this.#client.isFull) {
+    } else if (this.#mustDetach()) {
       this.#blocked.add(watcher);
       return false;
     } else if (!this.#client.account.admit(bytes, turnBytes)) {
       this.#queue.wait(watcher, bytes);
       return false;
     } else if (chunks.length > 0) {
+      this.#largestBytes = Math.max(bytes, this.#client.isFull ? this.#largestBytes : 0);
       const parts = watcher.request.fragment ? chunks.map((chunk) => [chunk]) : [chunks];
       for (const part of parts)
         this.#send({ header, watchId, fragment: part !== parts.at(-1) }, part);
     } else if (watcher.request.progressNotify) this.#send({ header, watchId });
+    if (this.#client.isFull) this.#groups.pause(this.#source);
     return true;
+  }
+
+  /**
+   * Whether the client is too slow for a source that cannot be paused. One large response fills the
+   * stream of even the fastest client, so it does not count.
+   */
+  #mustDetach(): boolean {
+    return this.#client.excessBytes > this.#largestBytes && !this.#groups.pause(this.#source);
   }
 
   /**

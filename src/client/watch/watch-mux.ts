@@ -83,6 +83,7 @@ export class WatchMux {
   #outages = 0;
   #lastError: unknown = null;
   #isProgressDue = false;
+  #pauses = 0;
 
   constructor(connection: Streamer, options: Pick<SendOptions, 'metadata' | 'endpoint'> = {}) {
     this.#connection = connection;
@@ -157,6 +158,18 @@ export class WatchMux {
     this.#advance();
   }
 
+  /**
+   * Stops reading responses until the returned function is called. The watches stay open at the
+   * server. Called from a sink, it takes effect before the next response.
+   */
+  pause(): Stop {
+    this.#pauses++;
+    for (const { call } of this.#streams) call?.pause();
+    return () => {
+      if (--this.#pauses === 0) for (const { call } of this.#streams) call?.resume();
+    };
+  }
+
   #startTimeout(watch: Watch, timeoutMs: number | undefined): void {
     const creations = this.#creations;
     watch.stopTimeout = this.#connection.waits.after(
@@ -225,6 +238,7 @@ export class WatchMux {
     };
     const options = { ...this.#options, signal, needsLeader: true, isBackground: true, onRetry };
     stream.call = await this.#connection.open(streamMethods.watch, handler, options);
+    if (this.#pauses > 0) stream.call.pause();
     stream.progress = new WatchProgress(this.#connection, {
       call: stream.call,
       signal,
