@@ -350,6 +350,11 @@ export class CallAccount {
     return this.#isClosed || this.connection.isClosed;
   }
 
+  /** When the client last read from this call's response, or from one that is queued before it. */
+  get progressMs(): number {
+    return this.#target.isWindowClosed ? this.#progressMs : this.#lastProgressMs();
+  }
+
   get isConverting(): boolean {
     return this.#convertingBytes > 0;
   }
@@ -559,7 +564,7 @@ export class CallAccount {
     const stoppedMs = this.hasWaited ? this.#askedMs : this.#progressMs;
     const isPaused = connection.inputMs < stoppedMs + SIGN_OF_LIFE_MS;
     const allowedMs = isAlone && isPaused ? limits.responseAbandonedMs : stallMs;
-    if (this.#memory.tickMs - this.lastProgressMs < allowedMs) return false;
+    if (this.#memory.tickMs - this.#lastProgressMs() < allowedMs) return false;
     const held = [...(this.#held ?? [])];
     if (!held.some((one) => sizeClass === undefined || one.sizeClass === sizeClass)) return false;
     connection.report(this.method, 'stalled', this.#heldBytes);
@@ -569,7 +574,7 @@ export class CallAccount {
   }
 
   /** When the client last read from this call's response, or from one that it may read first. */
-  get lastProgressMs(): number {
+  #lastProgressMs(): number {
     const { progressMs, reading } = this.connection;
     // If the stream's flow-control window is open, this response is only queued behind others on
     // the connection, so reading any of them counts as progress.

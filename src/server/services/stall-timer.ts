@@ -30,13 +30,12 @@ export class StallTimer {
     if (this.#stop !== null) return;
     const { output, account } = this.#stream;
     let { bufferedBytes } = output;
-    let progressMs = account?.lastProgressMs;
+    let progressMs = account?.progressMs;
     let idleChecks = 0;
     this.#stop = this.#clock.every(limits.watchStallMs / CHECKS, () => {
-      const hasRead =
-        output.bufferedBytes < bufferedBytes || account?.lastProgressMs !== progressMs;
+      const hasRead = output.bufferedBytes < bufferedBytes || account?.progressMs !== progressMs;
       bufferedBytes = output.bufferedBytes;
-      progressMs = account?.lastProgressMs;
+      progressMs = account?.progressMs;
       idleChecks = !hasRead && this.#hasUnread() ? idleChecks + 1 : 0;
       if (idleChecks === CHECKS) this.#stream.onStall();
       if (idleChecks === CHECKS || !this.#stream.isWaiting()) this.stop();
