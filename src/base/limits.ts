@@ -175,10 +175,14 @@ export const limits = {
   /** The most requests that one watch stream queues while its auth token is being resolved. */
   watchRequestsHeldMax: 1000,
   watchesPerStreamMax: 100_000,
+  /** A proxy encodes events in chunks of this size, which are also its fragments. */
+  proxyChunkBytesMax: 1 * MIB,
   /** The most upstream watch streams that a proxy pauses. Each may buffer its 4 MiB window. */
   proxyPausedStreamsMax: Math.floor(withinMemory(512 * MIB, 1 / 8) / (4 * MIB)),
   /** The most keys that a long task, such as a large range read, visits before it may yield. */
   stepKeysMax: 500,
+  /** The number of events that a lookup in a watch's history visits or sorts in one step. */
+  stepEventsMax: 4096,
   /** A step of a long read ends once it has read this many bytes. */
   stepBytesMax: 256 * KIB,
   /** Go's etcd hashes a store with fewer rows and bytes than these in about a tenth of a second. */

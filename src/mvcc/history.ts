@@ -61,9 +61,6 @@ export async function readHistory(
   }
 }
 
-/** The number of events that a lookup visits or sorts in one step. */
-const STEP_EVENTS = 4096;
-
 /** Indexes a batch of history by key, so that each watcher pays only for its own events. */
 export class EventsByKey {
   readonly next: Revision;
@@ -98,7 +95,7 @@ export class EventsByKey {
     this.#sorted ??= yield* positionsByKey(this.#events);
     const mayStopEarly = bytesMax !== Number.POSITIVE_INFINITY;
     for (const event of this.#candidates(this.#sorted, range, from, mayStopEarly)) {
-      if (++visited % STEP_EVENTS === 0) yield;
+      if (++visited % limits.stepEventsMax === 0) yield;
       if (event.key < range.from || (range.to !== '' && event.key >= range.to)) continue;
       bytes += eventBytes(event);
       if (bytes > bytesMax && event.revision !== (events.at(-1) ?? event).revision) {
@@ -125,7 +122,7 @@ export class EventsByKey {
     const end = range.to === '' ? all.length : firstAt(range.to);
     // `byKey` is in key order, so each call would re-sort all of the range's events by revision.
     // That is quadratic for a watcher that takes many events in small batches, so scan instead.
-    if (end - start > STEP_EVENTS || (mayStopEarly && (end - start) ** 2 > all.length)) {
+    if (end - start > limits.stepEventsMax || (mayStopEarly && (end - start) ** 2 > all.length)) {
       for (let i = this.#search((i) => (all[i]?.revision ?? 0) < from); i < all.length; i++) {
         const event = all[i];
         if (event !== undefined) yield event;
@@ -159,7 +156,7 @@ function* positionsByKey(events: readonly Event[]): Steps<readonly number[]> {
   for (const { key } of events) {
     isSorted &&= (keys.at(-1) ?? '') <= key;
     positions.push(keys.length);
-    if (keys.push(key) % STEP_EVENTS === 0) yield;
+    if (keys.push(key) % limits.stepEventsMax === 0) yield;
   }
   // The largest revisions delete a range or the keys of a lease, and do so in key order.
   if (isSorted) return positions;

@@ -12,7 +12,6 @@ import {
 import { decode, encodeInPieces } from '../../codec/wire.ts';
 
 const EMPTY_RESPONSE = decode(decodeWatchResponse, new Uint8Array(0));
-const CHUNK_BYTES_MAX = 1024 * 1024;
 
 /** The events of one fragment. A chunk is never empty, and may hold only a part of a revision. */
 export interface EventChunk {
@@ -35,7 +34,7 @@ export function* chunksOf(
   let bytes = 0;
   for (const upstream of events) {
     const event = translate?.(upstream) ?? upstream;
-    if (bytes > 0 && bytes + event.length > CHUNK_BYTES_MAX) {
+    if (bytes > 0 && bytes + event.length > limits.proxyChunkBytesMax) {
       chunks.push(chunkOf(pending));
       pending = [];
       bytes = 0;

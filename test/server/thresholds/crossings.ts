@@ -21,6 +21,8 @@ export const TINY_LIMITS = {
   watchIndexWorkMax: 40,
   scanPageRowsMax: 64,
   stepKeysMax: 4,
+  stepEventsMax: 16,
+  proxyChunkBytesMax: 1000,
   stepBytesMax: 500,
   rowsCachedPerReadMax: 8,
   stagedRowsFlush: 200,

@@ -133,8 +133,10 @@ export async function run(seed: number, changesPerWriter: number): Promise<void>
     expect({ pairs, count }, `a range over ${via} at revision ${revision}`).toEqual(expected);
   }
   checkWork(reads, watchings);
-  const fragments = watchings.reduce((sum, { watch }) => sum + watch.fragments, 0);
-  const counts = { ...crossings(), 'a response is fragmented': fragments };
+  const counts = crossings();
+  for (const { name, options, watch } of watchings) {
+    if (options.fragment) counts[`${name} gets fragments`] = watch.fragments;
+  }
   const missed = Object.entries(counts).filter(([, count]) => count === 0);
   expect(missed, 'thresholds that the run never crossed').toEqual([]);
 }
