@@ -12,6 +12,7 @@ import {
   type TransportNode,
 } from '../../test/support/transports.ts';
 import { eventually } from '../../test/support/until.ts';
+import { limits } from '../base/limits.ts';
 import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { SnapMessage } from '../raft/peers.ts';
@@ -186,6 +187,22 @@ describe('a snapshot transfer', () => {
     await a.transport.close();
     expect(await ended).toBe(false);
     expect(await a.transport.sendSnapshot(snap(a, b), image(1), never)).toBe(false);
+  });
+
+  it('outlasts the stall timeout as long as the receiver keeps reading', async () => {
+    const clock = new HandClock();
+    const a = await start({ id: 0xa1n, clock });
+    const b = await start({ id: 0xb2n, snapshot: async (_, body) => void (await buffer(body)) });
+    a.knows(b);
+    const slow = image(12);
+    async function* read() {
+      for await (const piece of slow.read()) {
+        yield piece;
+        await clock.advance(limits.peerSnapshotStallMsMax / 3);
+      }
+    }
+    expect(await a.transport.sendSnapshot(snap(a, b), { ...slow, read }, never)).toBe(true);
+    expect(clock.monotonic()).toBeGreaterThan(2 * limits.peerSnapshotStallMsMax);
   });
 
   it('times out when the receiver stops reading', async () => {
