@@ -35,6 +35,15 @@ describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
     await expect(check()).rejects.toThrow(/middle.* was never hit/);
   });
 
+  it('fails for a fault that 100 others followed, which were all hit in the end', async () => {
+    const { server, check } = await begin();
+    const keys = Array.from({ length: 100 }, (_, i) => `key${i}`);
+    for (const key of ['oldest', ...keys]) server.fail({ method: 'put', key, code: 'INTERNAL' });
+    for (const key of keys)
+      await expect(server.client.put(key, '')).rejects.toThrow('made to fail');
+    await expect(check()).rejects.toThrow(/oldest.* was never hit/);
+  });
+
   it.each([
     ['warn', 1],
     ['ignore', 0],

@@ -49,8 +49,9 @@ export class UnhitFaults {
   /** Starts tracking `fault`. The newest log entry must be that of its injection. */
   add(fault: Fault, text: string): void {
     for (const other of this.#faults.keys()) if (other.hits > 0) this.forget(other);
-    const [oldest] = this.#faults.keys();
-    if (oldest !== undefined && this.#faults.size >= FAULTS_MAX) this.forget(oldest);
+    // Safety: a fault is dropped only in favour of cleared ones, which can no longer be hit.
+    const cleared = [...this.#faults.keys()].filter(({ isActive }) => !isActive);
+    for (const other of cleared.slice(0, -FAULTS_MAX)) this.forget(other);
     const injection = { text, id: this.#log.lastId, endId: Number.POSITIVE_INFINITY };
     this.#faults.set(fault, injection);
     if (!(fault instanceof RuleFault)) return;
@@ -64,7 +65,7 @@ export class UnhitFaults {
   }
 
   list(): UnhitFault[] {
-    const unhit = [...this.#faults].filter(([{ hits }]) => hits === 0);
+    const unhit = [...this.#faults].filter(([{ hits }]) => hits === 0).slice(-FAULTS_MAX);
     const calls = unhit.length === 0 ? [] : this.#log.callsAfter(0);
     return unhit.map(([fault, injection]) => ({
       id: injection.id,
