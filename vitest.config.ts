@@ -29,7 +29,7 @@ const SERIAL: Options = { fileParallelism: false, testTimeout: 300_000, hookTime
 const UNIT: Options = {
   ...SHARED_WORKERS,
   // Many tests of the kit provoke these. Node still emits them, but does not print them.
-  execArgv: ['SEED_WITHOUT_CALLS', 'SPARED_CALL'].map(
+  execArgv: ['SEED_WITHOUT_CALLS', 'SKIPPED_OUTAGE', 'SPARED_CALL'].map(
     (code) => `--disable-warning=ETCD_NODE_${code}`,
   ),
 };
