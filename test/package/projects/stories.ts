@@ -89,7 +89,7 @@ export const stories: readonly Story[] = [
     name: 'a fail-over',
     options: {},
     async run() {
-      const cluster = await startCluster(3, { time: 'manual' });
+      const cluster = await startCluster(3);
       try {
         await cluster.client.put('a', '1');
         const first = await cluster.leader();
