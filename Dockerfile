@@ -1,4 +1,4 @@
-# A replacement for etcd's official image; see docs/containers.md.
+# A replacement for etcd's official image; see docs/operating/containers.md.
 #   docker build -t etcd-node .
 
 # Any image with Node.js, npm, glibc and a shell.

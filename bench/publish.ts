@@ -104,8 +104,8 @@ export function publishedFiles(): Record<string, string> {
     'bench/results/README.md': resultsPage(directory),
     'bench/results/ratios.svg': chartOf(main),
     ...updated('README.md', comparisonTable(main)),
-    ...updated('docs/sizing.md', memoryTable(main, npm)),
-    ...updated('docs/patroni.md', summaryTable(readTrials(directory))),
+    ...updated('docs/operating/sizing.md', memoryTable(main, npm)),
+    ...updated('docs/patroni/cluster.md', summaryTable(readTrials(directory))),
   };
 }
 

@@ -54,12 +54,12 @@ const ARCHIVE_NEEDS = `Linux on ${ARCHES.join(' or ')}, and another --node than 
 /** The files of an archive that are pages of the manual, by their names in etcd's archive. */
 const READMES = {
   'README.md': 'README.md',
-  'README-etcdctl.md': 'docs/etcdctl.md',
-  'Documentation/install.md': 'docs/install.md',
-  'Documentation/migrating.md': 'docs/migrating.md',
-  'Documentation/upgrading.md': 'docs/upgrading.md',
-  'Documentation/flags.md': 'docs/flags.md',
-  'Documentation/compat.md': 'docs/compat.md',
+  'README-etcdctl.md': 'docs/reference/etcdctl.md',
+  'Documentation/install.md': 'docs/operating/install.md',
+  'Documentation/migrating.md': 'docs/operating/migrating.md',
+  'Documentation/upgrading.md': 'docs/operating/upgrading.md',
+  'Documentation/flags.md': 'docs/reference/flags.md',
+  'Documentation/compat.md': 'docs/reference/compat.md',
 };
 
 const { values: options } = parseArgs({
@@ -277,9 +277,9 @@ function stageDocs(tree) {
   put(join(PACKAGING, 'etcd.conf.yml'), join(doc, 'examples/etcd.conf.yml'));
   put(join(ROOT, 'LICENSE'), join(doc, 'copyright'));
   put(join(ROOT, 'dist/licenses.txt'), join(doc, 'licenses.txt'));
-  put(join(ROOT, 'docs/compat.md'), join(doc, 'compat.md'));
-  put(join(ROOT, 'docs/migrating.md'), join(doc, 'migrating.md'));
-  put(join(ROOT, 'docs/upgrading.md'), join(doc, 'upgrading.md'));
+  put(join(ROOT, 'docs/reference/compat.md'), join(doc, 'compat.md'));
+  put(join(ROOT, 'docs/operating/migrating.md'), join(doc, 'migrating.md'));
+  put(join(ROOT, 'docs/operating/upgrading.md'), join(doc, 'upgrading.md'));
 }
 
 function isNeeded(path) {

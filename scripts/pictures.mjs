@@ -56,8 +56,8 @@ async function drawUi(browser) {
   const phone = { viewport: { width: 390, height: 620 }, isMobile: true, hasTouch: true };
   /** @type {Record<string, import('playwright-core').BrowserContextOptions>} */
   const devices = {
-    'ui-desk.png': { viewport: { width: 1080, height: 620 } },
-    'ui-phone.png': { ...phone, colorScheme: 'dark' },
+    'operating/ui-desk.png': { viewport: { width: 1080, height: 620 } },
+    'operating/ui-phone.png': { ...phone, colorScheme: 'dark' },
   };
   for (const [name, device] of Object.entries(devices)) {
     const page = await browser.newPage(device);
@@ -88,7 +88,7 @@ async function drawResult(browser, result) {
   if (chart === null) throw new Error(`${result} does not show two primaries`);
   const legend = await page.locator('#chart + .note').boundingBox();
   const { y, height } = legend ?? chart;
-  await save(page, 'patroni-timeline.png', {
+  await save(page, 'patroni/timeline.png', {
     clip: { x: 0, y: 0, width, height: y + height + 12 },
   });
 }

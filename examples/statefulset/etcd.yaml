@@ -1,6 +1,6 @@
 # Three members that found their cluster, replace a lost volume and accept more replicas, all with
 # these settings. Set `image` to your build of the repository's Dockerfile. There is neither TLS nor
-# authentication. See docs/containers.md.
+# authentication. See docs/operating/containers.md.
 apiVersion: v1
 kind: Service
 metadata:

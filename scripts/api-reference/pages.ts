@@ -102,25 +102,25 @@ export function apiPages(api: readonly Item[]): Map<string, string> {
     const items = api.filter((item) => topicOf(item) === topic).sort(byRankAndName);
     const exported = items.filter(({ isExported }) => isExported).map(({ name }) => code(name));
     const contents = [...new Set(exported)].join(',\n');
-    const conventions = 'The [overview](../api.md) explains the conventions of this reference.';
+    const conventions = 'The [overview](README.md) explains the conventions of this reference.';
     const text = page(`${title} reference`, [
       `${purpose}\n${conventions}`,
       contents,
       ...sections(items),
     ]);
-    pages.set(`api/${topic}.md`, linked(text, targets, '').replaceAll(`](${topic}.md#`, '](#'));
+    pages.set(`api/${topic}.md`, linked(text, targets).replaceAll(`](${topic}.md#`, '](#'));
     index.push(
       `## ${title}`,
-      `${purpose}\nSee the [${title.toLowerCase()} reference](api/${topic}.md).`,
+      `${purpose}\nSee the [${title.toLowerCase()} reference](${topic}.md).`,
       contents,
     );
   }
   index.push(
     '## Control API',
-    'The [control API reference](api/control.md) lists the HTTP routes that offer the test ' +
+    'The [control API reference](control.md) lists the HTTP routes that offer the test ' +
       'kit to other languages.',
   );
-  return pages.set('api.md', linked(page('API reference', index), targets, 'api/'));
+  return pages.set('api/README.md', linked(page('API reference', index), targets));
 }
 
 /** Functions, variables and the server's options come first, then exported types, then helper types. */
@@ -193,10 +193,10 @@ export function linkTargets(api: readonly Item[]): Map<string, string> {
 }
 
 /** Turns the code spans that name an item into links. Code blocks stay as they are. */
-function linked(text: string, targets: ReadonlyMap<string, string>, base: string): string {
+function linked(text: string, targets: ReadonlyMap<string, string>): string {
   return text.replace(/```.*?```|`([^`]+)`/gs, (span, name = '', at: number) => {
     // Outside a list of contents, `key` usually means an option and not the function.
     const isAmbiguous = name === 'key' && !text.startsWith(`\n${span},\n`, at - 1);
-    return targets.has(name) && !isAmbiguous ? `[${span}](${base}${targets.get(name)})` : span;
+    return targets.has(name) && !isAmbiguous ? `[${span}](${targets.get(name)})` : span;
   });
 }

@@ -13,7 +13,7 @@ export const MIN_CLUSTER_VERSION = '3.0.0';
 /** The name and version of this package. The build copies the version from package.json. */
 export const PACKAGE_NAME = 'etcd-node';
 export const PACKAGE_VERSION: string = manifest.version;
-/** The format of the backend that this release writes (`docs/storage.md`). */
+/** The format of the backend that this release writes (`docs/internals/storage.md`). */
 export const STORAGE_FORMAT = 3;
 
 /** Starts with "Not provided", as the Git SHA of an etcd built without its build script does. */

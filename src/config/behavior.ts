@@ -3,7 +3,7 @@
  *
  * In a few situations this server deviates from etcd in the client's favor, so a program that
  * passes its tests here could fail there. Each such deviation has a switch below, named after what
- * this server does, and `3.7` turns all of them off. The IDs are those of `docs/compat.md`.
+ * this server does, and `3.7` turns all of them off. The IDs are those of `docs/reference/compat.md`.
  */
 
 /** The values that `--ext-behave-as` and `behaveAs` accept. */

@@ -733,7 +733,7 @@ export const flagGroups: readonly FlagGroup[] = [
   group('Extensions that etcd does not have', extensionFlags),
 ];
 
-// Settings that are accepted but have no effect, for the reasons in docs/compat.md. The member logs
+// Settings that are accepted but have no effect, for the reasons in docs/reference/compat.md. The member logs
 // any that are set.
 
 export const inertFlags: ReadonlySet<FlagName> = new Set<FlagName>([

@@ -2,7 +2,7 @@
  * One Raft member as a pure state machine, like `RawNode` in etcd-io/raft: inputs are method calls,
  * and `takeReady` returns the outputs. It uses no I/O, clock, promises or logging, and `random`
  * only for election timeouts and for the nonce of a recovery. It is wire-compatible with etcd, so a
- * cluster can include Go members. See docs/raft.md.
+ * cluster can include Go members. See docs/internals/raft.md.
  *
  * The caller must:
  * - send or drop the messages in `ready.send` without waiting for the disk;

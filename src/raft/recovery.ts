@@ -16,7 +16,7 @@
  * Safety: a quorum without this member has committed the proposal of step 3, after the loss. The
  * member's log therefore has every entry that was committed with its help before the loss. And a
  * candidate that got one of its forgotten votes can no longer win, because that candidate's log
- * lacks the proposal. docs/raft.md has the full argument.
+ * lacks the proposal. docs/internals/raft.md has the full argument.
  */
 
 import { EMPTY_BYTES, type Term } from '../base/types.ts';

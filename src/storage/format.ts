@@ -1,5 +1,5 @@
 /**
- * The layout of the backend's directory (`docs/storage.md`). It holds generations: 0 is the
+ * The layout of the backend's directory (`docs/internals/storage.md`). It holds generations: 0 is the
  * directory itself, and each replacement of all rows gets a numbered subdirectory. The file FORMAT
  * names the format and the current generation, so replacing FORMAT switches generations atomically.
  */

@@ -1,6 +1,6 @@
 /**
  * Implements `Engine` on LevelDB. It serves rows from the current database (a generation), and
- * switches to a new one when all rows are replaced, as by a snapshot. `docs/storage.md` describes
+ * switches to a new one when all rows are replaced, as by a snapshot. `docs/internals/storage.md` describes
  * the files and how damage is detected.
  */
 

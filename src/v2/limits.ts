@@ -1,4 +1,4 @@
-/** Limits of the v2 API. `docs/v2.md` lists them for users. */
+/** Limits of the v2 API. `docs/reference/v2.md` lists them for users. */
 
 import { withinMemory } from '../base/memory-limit.ts';
 

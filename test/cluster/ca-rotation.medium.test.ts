@@ -1,4 +1,4 @@
-// The steps of "Rotating a CA" in docs/security.md, one member at a time, while clients write over
+// The steps of "Rotating a CA" in docs/operating/security.md, one member at a time, while clients write over
 // new connections. The certificates have no key identifiers, so only the subject names the issuer.
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

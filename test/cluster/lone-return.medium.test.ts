@@ -1,4 +1,4 @@
-// What docs/recovery.md says of the first member to return after a power cut. Expects a fresh build.
+// What docs/operating/recovery.md says of the first member to return after a power cut. Expects a fresh build.
 import { expect, it } from 'vitest';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { runCommand } from '../support/command.ts';

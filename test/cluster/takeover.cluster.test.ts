@@ -1,6 +1,6 @@
 // In-place migration and back: members restart one by one with the other implementation on the same
 // data directory while clients write. Some are killed during the takeover. Also runs the commands
-// of docs/migrating.md verbatim.
+// of docs/operating/migrating.md verbatim.
 
 import { execFile } from 'node:child_process';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
@@ -31,7 +31,7 @@ const FLAGS = ['--snapshot-count=100'];
 const TAKING_OVER = 'taking over the data directory';
 const TAKES_OR_HAS = new RegExp(`${TAKING_OVER}|restarting local member`);
 const READY = 'ready to serve client requests';
-const DOCUMENT = 'docs/migrating.md';
+const DOCUMENT = 'docs/operating/migrating.md';
 const { tested, others, ctl } = await findPrograms();
 /** Where the newest etcd is, with its tools. */
 const etcd = dirname(others.at(-1)?.command[0] ?? '');

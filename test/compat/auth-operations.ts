@@ -72,7 +72,7 @@ export function randomManagement(prng: Prng, world: AuthWorld): Operation {
   const role = prng.pick([...ROLES, ...ROLES, ROOT, '', 'nothing']);
   switch (prng.weighted(WEIGHTS)) {
     case 'grant': {
-      // Go's sort is stable only up to 12 elements (docs/compat.md, A19).
+      // Go's sort is stable only up to 12 elements (docs/reference/compat.md, A19).
       if ((world.grants.get(role) ?? 0) >= 12) {
         return { method: 'Auth/RoleDelete', request: { role } };
       }

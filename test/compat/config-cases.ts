@@ -1,5 +1,5 @@
 // Valid and invalid configurations, as flags, environment variables and files, to try on both
-// servers. etcd defines the expected result. Deliberate differences are in docs/compat.md instead.
+// servers. etcd defines the expected result. Deliberate differences are in docs/reference/compat.md instead.
 import type { Start } from './config-run.ts';
 
 const LISTEN = [

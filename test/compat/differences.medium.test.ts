@@ -1,5 +1,5 @@
 // Known differences from etcd that need no etcd to show: each case belongs to entries of
-// docs/compat.md. When one fails because the difference is gone, its entry goes as well.
+// docs/reference/compat.md. When one fails because the difference is gone, its entry goes as well.
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -10,7 +10,7 @@ import { findBinaries } from './binaries.ts';
 const { ctls } = await findBinaries();
 const theirs = ctls.find(({ version }) => version.startsWith('3.7.'));
 
-/** Difference C6 of docs/compat.md. */
+/** Difference C6 of docs/reference/compat.md. */
 const OWN_COMMANDS = /^Additional etcd-node commands\n( {2}.*\n)+\n|^ {2}replace .*\n/m;
 
 async function ours(args: readonly string[]): Promise<string> {

@@ -132,7 +132,7 @@ function run(ctl: Ctl, server: Server, line: CtlLine): Promise<string> {
 
 function mask(text: string, server: Server, { args }: CtlLine): string {
   let masked = text
-    .replace(/^Hint: .*\n/gm, '') // Difference C16 of docs/compat.md.
+    .replace(/^Hint: .*\n/gm, '') // Difference C16 of docs/reference/compat.md.
     .replaceAll(dirname(server.dataDir), 'DIR')
     .replace(/snapshot-\d+/g, 'snapshot')
     .replaceAll(`:${server.port}`, ':PORT')

@@ -1,5 +1,5 @@
 /**
- * The cases in which members of Go's etcd end up with different keys (G1 to G4 of docs/compat.md).
+ * The cases in which members of Go's etcd end up with different keys (G1 to G4 of docs/reference/compat.md).
  * The releases that are not affected are the control.
  *
  * @module-tag ci-long

@@ -124,7 +124,7 @@ function cut(line: string): [string, string] {
   return [line.slice(0, at), line.slice(at + 1)];
 }
 
-/** Families of Go's runtime and of parts that only etcd has; docs/compat.md says why (O1, O7). */
+/** Families of Go's runtime and of parts that only etcd has; docs/reference/compat.md says why (O1, O7). */
 const NOT_COMPARED =
   /^(etcd_ext_|go_|process_|promhttp_|etcd_debugging_store_(reads|writes)_total)/;
 

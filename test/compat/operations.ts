@@ -19,7 +19,7 @@ export interface World {
   compacted: bigint;
   /**
    * Revisions of transactions that may have deleted a key and put it again. etcd 3.7.1 compacted to
-   * one of them loses that key and dies at its next read (docs/compat.md, A4).
+   * one of them loses that key and dies at its next read (docs/reference/compat.md, A4).
    */
   readonly fatalToCompact: Set<bigint>;
   readonly leases: Map<string, bigint>;
@@ -356,7 +356,7 @@ function revision(prng: Prng, world: World): string {
   ])}`;
 }
 
-/** HashKV echoes the revision, which this server limits to 53 bits (docs/compat.md). */
+/** HashKV echoes the revision, which this server limits to 53 bits (docs/reference/compat.md). */
 function hashRevision(prng: Prng, world: World): string {
   const chosen = revision(prng, world);
   return chosen === `${I64_MIN}` ? '-3' : chosen;

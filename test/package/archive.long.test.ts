@@ -69,7 +69,8 @@ beforeAll(async () => {
   for (const name of ['bin', 'data', 'dev', 'proc', 'tmp']) {
     await mkdir(join(root, name), { recursive: true });
   }
-  const listed = readFileSync('docs/install.md', 'utf8').match(/lib[\w+]+\.so\.\d+/g) ?? [];
+  const listed =
+    readFileSync('docs/operating/install.md', 'utf8').match(/lib[\w+]+\.so\.\d+/g) ?? [];
   for (const path of (await run(['ldd', join(unpacked, 'etcd')])).match(/\/\S+/g) ?? []) {
     const isGlibc = /^(ld-linux|lib(c|dl|m|pthread)\.so)/.test(basename(path));
     if (!isGlibc) expect(listed).toContain(basename(path));

@@ -1,11 +1,11 @@
-// Runs the commands of docs/migrating.md on Debian hosts.
+// Runs the commands of docs/operating/migrating.md on Debian hosts.
 import { readFile } from 'node:fs/promises';
 import { commandsOf } from '../support/markdown.ts';
 import type { Host } from './systemd-hosts.ts';
 
 export const LOGIN = 'export ETCDCTL_USER=root:secret';
 
-const page = await readFile('docs/migrating.md', 'utf8');
+const page = await readFile('docs/operating/migrating.md', 'utf8');
 
 /** The commands of the manual's first block that contains the text, as a script for root. */
 export const manual = (containing: string) =>

@@ -1,4 +1,4 @@
-// The support table of docs/install.md. The tarball holds the current build; the git URL installs
+// The support table of docs/operating/install.md. The tarball holds the current build; the git URL installs
 // the last commit. Needs Linux on x64, root, Wine and ntfs-3g.
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';

@@ -123,7 +123,7 @@ async function expectToSurviveLoss(patroni: PatroniPrimary, after: string): Prom
   await expect.poll(() => lost.sh('curl -s 127.0.0.1:2379/health')).toContain('"true"');
 }
 
-/** Restores a backup as docs/recovery.md says, with Patroni running on the primary. */
+/** Restores a backup as docs/operating/recovery.md says, with Patroni running on the primary. */
 async function restore(): Promise<void> {
   await shareSnapshot(hosts);
   await onAll(`systemctl stop etcd; rm -r ${DATA}`);

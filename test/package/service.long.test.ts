@@ -123,7 +123,7 @@ it("packages built with --node host depend on the host's Node and run on it", as
 it('the documented commands set up the service from the archive', async () => {
   const [archive = ''] = await buildPackages(directory, 'archive');
   const host = await network.boot({ [basename(archive)]: archive });
-  const page = await readFile('docs/install.md', 'utf8');
+  const page = await readFile('docs/operating/install.md', 'utf8');
   const commands = ['tar xzf', 'useradd'].flatMap((containing) => commandsOf(page, { containing }));
   // A running program is in the way, as Go's etcd would be.
   await host.sh('cp /usr/bin/sleep /usr/local/bin/etcd; systemd-run -p Type=exec etcd 600');

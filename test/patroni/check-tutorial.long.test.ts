@@ -17,7 +17,7 @@ it("the tutorial's check finds lost writes, and none once its advice is applied"
 
 it("the manual's file passes every failure", { timeout: PAGE_MS_MAX }, async () => {
   const [, file = ''] =
-    /```yaml\n(.*?)```/s.exec(readFileSync('docs/patroni-check.md', 'utf8')) ?? [];
+    /```yaml\n(.*?)```/s.exec(readFileSync('docs/patroni/check.md', 'utf8')) ?? [];
   const flags = ['--sandbox', '--fail-conditional', '--accept=watchdog', '--patroni', PATRONI];
   const run = startCheck(file, flags);
   const { code } = await run.program.end(PAGE_MS_MAX);

@@ -79,7 +79,7 @@ describe.runIf(isInstalled)('the Patroni check', { timeout: CHECK_MS_MAX }, () =
         });
       }
       if (title.startsWith('asynchronous-')) {
-        const [page, { output }] = [readFileSync('docs/patroni-check.md', 'utf8'), run.program];
+        const [page, { output }] = [readFileSync('docs/patroni/check.md', 'utf8'), run.program];
         expect(missingOutput(page, output, CHECK_FIGURES), output).toEqual([]);
       }
       expect(code).toBe(isSurvived ? 0 : 1);

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Restores etcd under Patroni, as docs/recovery.md says, from a backup that names the former leader.
+# Restores etcd under Patroni, as docs/operating/recovery.md says, from a backup that names the former leader.
 # TOKEN=etcd-cluster keeps the cluster ID, which fails with Patroni 4.1.
 . "$(dirname "$0")/env.sh"
 begin_lab

@@ -41,7 +41,7 @@ function pages(description = openApi()): Map<string, string> {
 }
 
 function stalePages(expected: ReadonlyMap<string, string>): string[] {
-  const paths = ['api.md', ...readdirSync(join(DOCS, 'api')).map((name) => `api/${name}`)];
+  const paths = readdirSync(join(DOCS, 'api')).map((name) => `api/${name}`);
   const found = new Map(paths.map((path) => [path, readFileSync(join(DOCS, path), 'utf8')]));
   const all = new Set([...paths, ...expected.keys()]);
   return [...all].filter((path) => found.get(path) !== expected.get(path)).sort();
@@ -107,7 +107,7 @@ describe('a package with faulty documentation', () => {
     const expected = pages().set('api/missing.md', '');
     expected.delete('api/errors.md');
     expect(stalePages(expected)).toEqual([
-      'api.md',
+      'api/README.md',
       'api/client.md',
       'api/errors.md',
       'api/missing.md',

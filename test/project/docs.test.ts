@@ -64,7 +64,7 @@ it('pages in the package link only to files in the package', () => {
 
 it('the docs index lists every page, and no page needs a clone of the repository to run a program', () => {
   const pages = filesUnder('docs').filter((path) =>
-    /^docs.((tutorials|testing).\w|[a-z])[\w-]*\.md$/.test(path),
+    /^docs.(tutorials|testing|patroni|operating|reference).[\w-]+\.md$/.test(path),
   );
   const listed = links
     .filter(({ page }) => page === join('docs', 'README.md'))
@@ -96,7 +96,7 @@ it('the troubleshooting and recovery pages quote messages that are in the source
     .join('\n')
     .replace(/\$\{[^{}]*\}/g, '…');
   const messages = captures(
-    read('docs/troubleshooting.md') + read('docs/recovery.md'),
+    read('docs/operating/troubleshooting.md') + read('docs/operating/recovery.md'),
     /^\|([^|]+)\|/gm,
   )
     .flatMap((cell) => captures(cell, /`([^`]+)`/g))
@@ -117,7 +117,7 @@ it('every source file that the documentation names exists', () => {
 });
 
 it('each difference from etcd has its own ID and names its tests', () => {
-  const rows = read('docs/compat.md')
+  const rows = read('docs/reference/compat.md')
     .split('\n\n')
     .filter((block) => block.startsWith('| id |'))
     .flatMap((table) => table.trim().split('\n').slice(2));

@@ -1,4 +1,4 @@
-// docs/flags.md is made here, from the table of settings that also makes `--help`. With `-u` this
+// docs/reference/flags.md is made here, from the table of settings that also makes `--help`. With `-u` this
 // test writes the page, without it says whether the page is up to date.
 import { expect, it } from 'vitest';
 import { type FlagName, flagNames, inertFlags, specOf } from '../../src/config/flags.ts';
@@ -25,7 +25,7 @@ function table(title: string, head: readonly string[], rows: readonly string[][]
 const code = (text: unknown): string => (text === '' ? '' : `\`${text}\``);
 const flag = (name: FlagName): string => code(`--${name}`);
 
-it('docs/flags.md matches the output of --help', async () => {
+it('docs/reference/flags.md matches the output of --help', async () => {
   const flags = flagNames.filter(
     (name) => !specOf(name).fileOnly && name !== 'version' && name !== 'config-file',
   );
@@ -57,5 +57,5 @@ it('docs/flags.md matches the output of --help', async () => {
     `These have no key: ${keyless.join(', ')}.\n`,
     table('Keys without a flag', ['key', 'description'], fileOnly),
   ];
-  await expect(page.join('\n')).toMatchFileSnapshot('../../docs/flags.md');
+  await expect(page.join('\n')).toMatchFileSnapshot('../../docs/reference/flags.md');
 });

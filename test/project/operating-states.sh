@@ -1,4 +1,4 @@
-# For pages.slow.test.ts: puts the cluster of docs/operating.md and docs/recovery.md into the state that each section
+# For pages.slow.test.ts: puts the cluster of docs/operating/cluster.md and docs/operating/recovery.md into the state that each section
 # is meant for, and checks the result. `section` is called at each heading. RELEASE is a built earlier release.
 QUOTA=2097152
 server=dist/etcd.js

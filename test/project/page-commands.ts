@@ -6,10 +6,13 @@ import { firstCode } from '../support/markdown.ts';
 
 const read = (page: string) => readFileSync(join(import.meta.dirname, '../../docs', page), 'utf8');
 
-/** The commands of operating.md that create certificates, changed as security.md tells its reader. */
+/** The commands of operating/cluster.md that create certificates, changed as security.md tells its reader. */
 export function securityCertificates(): string {
-  const loop = must(/`(for name in .*?)`/.exec(read('security.md'))?.[1], 'the page gives a loop');
-  const recipe = firstCode(read('operating.md'), 'sh', { containing: 'openssl req -x509' });
+  const loop = must(
+    /`(for name in .*?)`/.exec(read('operating/security.md'))?.[1],
+    'the page gives a loop',
+  );
+  const recipe = firstCode(read('operating/cluster.md'), 'sh', { containing: 'openssl req -x509' });
   return recipe.replace(/for name in [^;]*/, loop);
 }
 
@@ -25,7 +28,7 @@ function onMember(n: string, commands: string): string {
 
 /**
  * recovery.md is written for three hosts with systemd, and a comment such as `# On s1 and s2` says
- * where its commands run. This translates them for the three members that operating.md starts on
+ * where its commands run. This translates them for the three members that operating/cluster.md starts on
  * loopback. Throws rather than return a command that would touch this machine's own service.
  */
 export function onOneMachine(page: string): string {

@@ -21,7 +21,7 @@ const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 /** Pages that need another etcd, or a runner of tests; their own tests run them. */
 const ELSEWHERE = new Map([
   ['docs/testing/other-languages.md', 'test/kit/serve.medium.test.ts'],
-  ['docs/migrating.md', 'test/cluster/takeover.cluster.test.ts'],
+  ['docs/operating/migrating.md', 'test/cluster/takeover.cluster.test.ts'],
   ['docs/testing/simulation.md', 'test/cluster/sim/guide.medium.test.ts'],
   ['docs/testing/embedded.md', 'test/project/guide.test.ts'],
   ['docs/testing/manual-time.md', 'test/project/guide.test.ts'],
@@ -30,20 +30,21 @@ const ELSEWHERE = new Map([
 /** Programs that not every machine has; without them their page is left out. */
 const PROGRAMS = new Map([
   ['README.md', ['patroni']],
-  ['docs/patroni-lab.md', ['patroni']],
+  ['docs/patroni/lab.md', ['patroni']],
 ]);
 /** Pages whose sections are for a cluster in trouble, and the script that causes and checks it. */
-const STATES = new Map([['docs/operating.md', 'test/project/operating-states.sh']]);
+const STATES = new Map([['docs/operating/cluster.md', 'test/project/operating-states.sh']]);
 /** Pages whose commands another page continues, in the same shell. */
-const CONTINUED_BY = new Map([['docs/operating.md', 'docs/recovery.md']]);
+const CONTINUED_BY = new Map([['docs/operating/cluster.md', 'docs/operating/recovery.md']]);
 /** What differs from run to run in a page's output. */
 const VARYING = new Map([['docs/testing/calls.md', /\d+\.\d+s/g]]);
 /** Pages that start a cluster, and take up to about a minute. */
-const LONG = ['docs/joining.md', 'docs/operating.md', 'docs/patroni-lab.md'];
+const LONG = ['docs/operating/joining.md', 'docs/operating/cluster.md', 'docs/patroni/lab.md'];
 
 const pagesIn = (directory: string): string[] =>
   readdirSync(join(ROOT, directory)).map((name) => `${directory}/${name}`);
-const pages = ['README.md', ...pagesIn('docs'), ...pagesIn('docs/testing')];
+const FOLDERS = ['docs', 'docs/testing', 'docs/patroni', 'docs/operating', 'docs/reference'];
+const pages = ['README.md', ...FOLDERS.flatMap(pagesIn)];
 const withCommands = pages
   .filter((page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(read(page)) !== '')
   .filter((page) => ![...CONTINUED_BY.values()].includes(page));
@@ -85,7 +86,7 @@ function textOf(page: string): string {
 }
 
 async function commandsOf(page: string): Promise<string> {
-  if (page === 'docs/security.md') return securityCertificates() + scriptOf(read(page));
+  if (page === 'docs/operating/security.md') return securityCertificates() + scriptOf(read(page));
   const states = STATES.get(page);
   if (states === undefined) return scriptOf(textOf(page));
   const commands = scriptOf(textOf(page), (title) => `section "${title}"\n`);
@@ -116,7 +117,7 @@ it('the steps for a lost root password also work on a single member without TLS'
   timeout: PAGE_MS_MAX,
   tags: 'ci-long',
 }, async () => {
-  const sections = onOneMachine(read('docs/recovery.md')).split(/^(?=## )/m);
+  const sections = onOneMachine(read('docs/operating/recovery.md')).split(/^(?=## )/m);
   const steps = sections.filter((text) => text.startsWith('## Resetting the root password'));
   const directory = await pageDirectory();
   await linkPrograms(join(directory, 'bin'));

@@ -58,7 +58,7 @@ describe.runIf(process.platform === 'linux')('strict X.509 verification', () => 
   });
 
   it("accepts the manual's certificates, also after the rotation of their CA", () => {
-    const recipes = [securityCertificates(), ...recipesOf('security.md')];
+    const recipes = [securityCertificates(), ...recipesOf('operating/security.md')];
     expect(recipes).toHaveLength(2);
     for (const recipe of recipes) {
       expect(run('bash', '-ec', recipe)).toBe('ok');

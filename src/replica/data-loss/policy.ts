@@ -7,7 +7,7 @@
  * `verdictOn` has one function for each kind of evidence, which returns what the member must do
  * (the *verdict*). It does no I/O. The evidence comes from `bootstrap.ts` (the data directory),
  * from `cluster/first-start.ts` and `wal-guard.ts` (the peers' member lists and messages), and from
- * `background/data-check.ts` (hashes of the peers' keys). docs/raft.md has the reasons and the
+ * `background/data-check.ts` (hashes of the peers' keys). docs/internals/raft.md has the reasons and the
  * limits.
  */
 

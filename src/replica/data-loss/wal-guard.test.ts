@@ -141,7 +141,7 @@ describe('a member that lost its data and hears from a leader with no record of 
     expect(await hasMarker({ disk: lone.disk, config }, 'wal-lost')).toBe(true);
   });
 
-  // The next two are the limit that docs/raft.md states under "What remains undetectable".
+  // The next two are the limit that docs/internals/raft.md states under "What remains undetectable".
   it('does not detect the loss if an append is durable before the member list arrives', async () => {
     const { lone, raft, list, walWrite, receive } = await asking();
     await receive(append);

@@ -18,7 +18,7 @@
  * asks again.
  *
  * Limit: a member that accepts entries from a leader that has no record of it is not protected, and
- * acknowledged writes can then be lost (docs/raft.md, "What remains undetectable"). Once those
+ * acknowledged writes can then be lost (docs/internals/raft.md, "What remains undetectable"). Once those
  * entries are durable, it is no longer blank, and takes no member list as evidence. If another
  * peer's list reveals the loss while they are still being written, the member does recover. But a
  * crash between that write and the marker's leaves it as if the list had come too late. No order of

@@ -78,7 +78,7 @@ describe('salvage of a backend with a damaged value', () => {
     flipBit(join(dataDir, DB), CURRENT);
     const [before, path, target] = [stateOf(dataDir), newPath('out.db'), newPath()];
     const result = await utl('salvage', dataDir, path);
-    const [sample] = blocksOf(readFileSync('docs/salvage.md', 'utf8'));
+    const [sample] = blocksOf(readFileSync('docs/reference/salvage.md', 'utf8'));
     expect(sample?.text).toContain(result.stdout.replace(path, 'salvaged.db'));
     expect(result).toEqual({
       code: 3,

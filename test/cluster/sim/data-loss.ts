@@ -121,7 +121,7 @@ export class DataLoss {
   }
 
   /**
-   * These are the limits in docs/raft.md: one member at a time loses its disk, and the others have
+   * These are the limits in docs/internals/raft.md: one member at a time loses its disk, and the others have
    * stored that it has run.
    */
   #chooseVictim(voters: readonly Machine[]): void {

@@ -163,7 +163,9 @@ export async function projectOf(version: string): Promise<Project> {
 async function examplesOf(release: string): Promise<Map<string, string>> {
   const examples = new Map<string, string>();
   const files = await readdir(join(release, 'docs'), { recursive: true });
-  const pages = files.filter((name) => /^(testing\/)?[^/]+\.md$/.test(name));
+  const pages = files.filter((name) =>
+    /^((testing|patroni|operating|reference)\/)?[^/]+\.md$/.test(name),
+  );
   for (const page of ['README.md', ...pages]) {
     const text = await readFile(join(release, page === 'README.md' ? '' : 'docs', page), 'utf8');
     for (const [i, code] of codeOf(text, 'js').entries()) {

@@ -1,4 +1,4 @@
-// Every limit of docs/hostile-clients.md, on every transport that can reach it. Most limits are
+// Every limit of docs/reference/limits.md, on every transport that can reach it. Most limits are
 // lowered, so that reaching them is quick. A refused client is told, and afterwards nothing is held.
 
 import { once } from 'node:events';
@@ -317,7 +317,7 @@ const TESTED_ELSEWHERE: Record<string, readonly [file: string, text: string]> = 
 };
 
 it('every client limit that the manual lists has a test', () => {
-  const [page = ''] = readFileSync('docs/hostile-clients.md', 'utf8').split('\n## ');
+  const [page = ''] = readFileSync('docs/reference/limits.md', 'utf8').split('\n## ');
   const listed = [...page.matchAll(/^\| (.+?) \| .+ \|$/gm)].slice(1).map(([, name]) => name);
   expect(listed.sort()).toEqual(Object.keys({ ...LIMITS, ...TESTED_ELSEWHERE }).sort());
   for (const [file, text] of Object.values(TESTED_ELSEWHERE)) {

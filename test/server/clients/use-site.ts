@@ -20,12 +20,12 @@ export const WAIT = { interval: 10, timeout: 120_000 };
 const NEAR = 0.75;
 
 export interface Use {
-  /** Rows of the table in docs/hostile-clients.md. */
+  /** Rows of the table in docs/reference/limits.md. */
   readonly limits: readonly string[];
   readonly what: string;
   /** Default: gRPC. */
   readonly transport?: Transport;
-  /** The memory that docs/containers.md asks for beyond `MEMORY_MIB`. */
+  /** The memory that docs/operating/containers.md asks for beyond `MEMORY_MIB`. */
   readonly moreKib?: number;
   readonly flags?: readonly string[];
   readonly descriptors?: number;

@@ -1,4 +1,4 @@
-// For each limit of docs/hostile-clients.md, a legitimate use that comes near it, or goes beyond it
+// For each limit of docs/reference/limits.md, a legitimate use that comes near it, or goes beyond it
 // where clients wait. It must succeed, and so must a bystander. To run them on Go's etcd, which has
 // no v2 API: ETCD_NODE_CMD=etcd npx vitest run test/server/clients/uses -t '^(?!.*v2)'
 

@@ -30,7 +30,7 @@ export const TARGETS: Readonly<Record<string, Target>> = {
   http2: { attacks: { frames, grpc, headerBombs, slowFrames }, ...lone(20) },
   floods: { attacks: { floods, crowds, deafReaders }, ...lone(200) },
   http1: { attacks: { requests, gateway, webSockets, slowRequests }, ...lone(20) },
-  // A client may wait for one time slice of each of the 300 connections, as docs/hostile-clients.md
+  // A client may wait for one time slice of each of the 300 connections, as docs/reference/limits.md
   // says. That has taken up to 2.3 s on a busy machine. The limit is etcdctl's default timeout.
   bursts: { attacks: { bursts }, ...lone(20), waitMsMax: 5000 },
   hostile: { attacks: hostile.ATTACKS, prepare: hostile.fill, ...lone(50) },

@@ -1,4 +1,4 @@
-/** The times that docs/raft.md states, and the cases that exceed them. */
+/** The times that docs/internals/raft.md states, and the cases that exceed them. */
 
 import { type Case, nameOf } from './cases.ts';
 import { ELECTION_TICKS, Group } from './group.ts';
