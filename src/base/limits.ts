@@ -40,6 +40,8 @@ export const limits = {
   longWorkMsPerTurn: 5,
   /** Maximum bytes of entries in one Raft append message (etcd: maxSizePerMsg). */
   appendBytesMax: 1 * MIB,
+  /** Maximum bytes of entries in a probe, the append that tests where a follower's log matches. */
+  probeBytesMax: 4 * KIB,
   /** Maximum number of append messages in flight to one follower (etcd: maxInflightMsgs). */
   appendsInflightMax: 512,
   /** Bytes of entries in flight to one follower. The append that crosses the limit is sent. */

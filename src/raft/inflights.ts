@@ -50,6 +50,14 @@ export class Inflights {
     this.#bytes += bytes;
   }
 
+  /** Whether `index` is the last entry of a message in the window. */
+  has(index: Index): boolean {
+    for (let i = 0; i < this.#count; i++) {
+      if (this.#indexes[(this.#start + i) % this.#indexes.length] === index) return true;
+    }
+    return false;
+  }
+
   /** Frees every message whose last entry is at or below `index`. */
   freeThrough(index: Index): void {
     while (this.#count > 0) {

@@ -12,6 +12,7 @@ import {
   maybeDecrease,
   newProgress,
   type Progress,
+  pauseProbe,
   resume,
   sentAppend,
   snapshotReported,
@@ -34,11 +35,10 @@ function sent(progress: Progress, count: number, bytes = 1): void {
 }
 
 describe("a follower's progress in the probe state", () => {
-  test('pauses after an append with entries, but not after an empty one', () => {
+  test('keeps its next index after an append, and stays paused until it is resumed', () => {
     const progress = probing(1, 5);
-    sent(progress, 0);
-    expect(isPaused(progress)).toBe(false);
     sent(progress, 3);
+    pauseProbe(progress);
     expect(isPaused(progress)).toBe(true);
     expect(progress.next).toBe(5);
     resume(progress);
@@ -56,7 +56,7 @@ describe("a follower's progress in the probe state", () => {
     'backs off after a rejection that is not stale (next index: %i, rejected index: %i, hint: %i)',
     (next, rejected, hint, moved, after) => {
       const progress = probing(3, next);
-      sent(progress, 1);
+      pauseProbe(progress);
       expect(maybeDecrease(progress, rejected, hint)).toBe(moved);
       expect(progress.next).toBe(after);
       expect(isPaused(progress)).toBe(!moved);
@@ -97,10 +97,11 @@ describe("a follower's progress in the replicate state", () => {
     expect(canSendEntries(progress)).toBe(false);
   });
 
-  test('resets the next index to match + 1 on a rejection that is not stale', () => {
+  test('resets the next index to match + 1 only if an append in flight is rejected', () => {
     const progress = replicating(3);
-    sent(progress, 4);
-    expect(maybeDecrease(progress, 3, 0)).toBe(false);
+    sent(progress, 2);
+    sent(progress, 2);
+    for (const stale of [3, 4, 6, 8]) expect(maybeDecrease(progress, stale, 3)).toBe(false);
     expect(maybeDecrease(progress, 5, 4)).toBe(true);
     expect(progress.next).toBe(4);
   });

@@ -93,10 +93,13 @@ export function sentAppend(
       flow.inflights.add(progress.next - 1, sent.bytes);
     }
     flow.paused = flow.inflights.full;
-  } else if (sent.count > 0) {
-    flow.paused = true;
   }
   progress.sentCommit = sent.commit;
+}
+
+/** Holds back further entries until the follower has responded to the probe, if it is probed. */
+export function pauseProbe(progress: Progress): void {
+  if (progress.flow.kind === 'probe') progress.flow.paused = true;
 }
 
 export function sentCommit(progress: Progress, commit: Index): void {
@@ -123,7 +126,9 @@ export function freeInflights(progress: Progress, index: Index): void {
  */
 export function maybeDecrease(progress: Progress, rejected: Index, hint: Index): boolean {
   if (progress.flow.kind === 'replicate') {
-    if (rejected <= progress.match) return false;
+    // Every append follows `match` or another append in flight. A rejection of any other index
+    // answers an earlier probe, and acting on it would send the whole window again.
+    if (!progress.flow.inflights.has(rejected)) return false;
     progress.next = progress.match + 1;
   } else {
     // Only one probe is in flight at a time, so a rejection of any other index is stale.

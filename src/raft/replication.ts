@@ -5,10 +5,11 @@
  */
 
 import { assert } from '../base/assert.ts';
+import { limits } from '../base/limits.ts';
 import type { Index, MemberId } from '../base/types.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import { type Core, ownProgress, progressOf, sendNow } from './core.ts';
-import type { EntryType, Message, SnapshotMetadata } from './messages.ts';
+import type { Entry, EntryType, Message, SnapshotMetadata } from './messages.ts';
 import {
   becomeProbe,
   becomeReplicate,
@@ -20,6 +21,7 @@ import {
   maybeAdvance,
   maybeDecrease,
   type Progress,
+  pauseProbe,
   resume,
   sentAppend,
   sentCommit,
@@ -95,6 +97,7 @@ function maybeSendAppend(
   id: MemberId,
   progress: Progress,
   sendIfEmpty: boolean,
+  probeBytesMax: number = limits.probeBytesMax,
 ): boolean {
   if (isPaused(progress)) return false;
   const index = progress.next - 1;
@@ -102,9 +105,7 @@ function maybeSendAppend(
   if (logTerm === null) return maybeSendSnapshot(core, id, progress);
   const hasEntriesToSend = progress.next <= core.log.last && canSendEntries(progress);
   if (!hasEntriesToSend && !sendIfEmpty) return false;
-  const entries = hasEntriesToSend
-    ? core.log.entriesFrom(progress.next, core.settings.appendBytesMax)
-    : [];
+  const entries = hasEntriesToSend ? nextEntries(core, progress, probeBytesMax) : [];
   let bytes = 0;
   for (const entry of entries) bytes += entryBytes(entry);
   const commit = core.log.commit;
@@ -119,7 +120,19 @@ function maybeSendAppend(
     commit,
   });
   sentAppend(progress, { count: entries.length, bytes, commit });
+  if (hasEntriesToSend) pauseProbe(progress);
   return true;
+}
+
+/**
+ * The entries of the follower's next append. A probe may be rejected or overtaken by another, so it
+ * carries at most `probeBytesMax`, even if that leaves it empty.
+ */
+function nextEntries(core: Core, progress: Progress, probeBytesMax: number): readonly Entry[] {
+  const { appendBytesMax } = core.settings;
+  if (progress.flow.kind !== 'probe') return core.log.entriesFrom(progress.next, appendBytesMax);
+  const entries = core.log.entriesFrom(progress.next, Math.min(appendBytesMax, probeBytesMax));
+  return entries.some((entry) => entryBytes(entry) > probeBytesMax) ? [] : entries;
 }
 
 /**
@@ -220,12 +233,13 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   const progress = core.progress.get(message.from);
   if (progress === undefined) return;
   progress.recentActive = true;
+  const probeBytesMax = isPaused(progress) ? 0 : limits.probeBytesMax;
   resume(progress);
-  // Send an append to a follower that is behind, even if its inflight window is full. In that case
-  // the append has no entries. The follower's response either frees the window, or shows that
-  // earlier appends were lost and must be sent again.
+  // Send an append to a follower that is behind, even if its inflight window is full or a probe is
+  // in flight. In those cases the append has no entries. The follower's response either lets
+  // replication continue, or shows that earlier appends were lost and must be sent again.
   if (progress.match < core.log.last || progress.flow.kind === 'probe') {
-    sendAppend(core, message.from, progress);
+    maybeSendAppend(core, message.from, progress, true, probeBytesMax);
   }
   const { from, context } = message;
   const stamp = stampOf(context);
