@@ -5,6 +5,7 @@
 
 import { assert, must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
+import { limits } from '../base/limits.ts';
 import type { Clock } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
@@ -42,6 +43,14 @@ export type PeerLog = Pick<Log, 'debug' | 'info' | 'warn' | 'error'>;
 
 /** The read and write timeout of peer connections, as in etcd. */
 export const SOCKET_TIMEOUT_MS = 5000;
+
+/**
+ * The timeout of a write. Node reports only its end, so the timeout grows with its size: otherwise
+ * a slow link could never deliver a full append.
+ */
+export function writeTimeoutMs(bytes: number): number {
+  return SOCKET_TIMEOUT_MS * Math.max(1, bytes / limits.peerWriteBytes);
+}
 
 /** Hooks for the peer metrics (etcd's `etcd_network_*` families). */
 export interface PeerObserver {

@@ -5,28 +5,14 @@
 
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { limits } from '../base/limits.ts';
 import { hexId, type MemberId } from '../base/types.ts';
-import { encodeMessage } from '../codec/raftpb.ts';
 import type { Message } from '../raft/messages.ts';
 import type { LinkState, SnapMessage } from '../raft/peers.ts';
-import {
-  type Failure,
-  type PeerContext,
-  PeerStatus,
-  SOCKET_TIMEOUT_MS,
-  UrlPicker,
-} from './context.ts';
-import { exchange, type PeerResponse, reasonOf } from './exchange.ts';
+import { AppendOrder, isLargeAppend } from './append-order.ts';
+import { type Failure, type PeerContext, PeerStatus, UrlPicker } from './context.ts';
+import { reasonOf } from './exchange.ts';
 import type { StreamKind } from './frames.ts';
-import {
-  CLUSTER_ID_MISMATCH,
-  headerOf,
-  INCOMPATIBLE_VERSION,
-  MEMBER_REMOVED,
-  requestHeaders,
-} from './headers.ts';
-import { PipelineQueue } from './pipeline-queue.ts';
+import { Pipeline, type PostStatus, postProblem } from './pipeline.ts';
 import { Prober } from './prober.ts';
 import { postSnapshot, type SnapshotSendOptions } from './snapshot-sender.ts';
 import { StreamReader } from './stream-reader.ts';
@@ -40,6 +26,7 @@ export class Peer {
   readonly #writers: Readonly<Record<StreamKind, StreamWriter>>;
   readonly #readers: readonly StreamReader[];
   readonly #pipeline: Pipeline;
+  readonly #appends: AppendOrder;
   readonly #closing = new AbortController();
   #prober: Prober;
   /** The state of the link while the peer has no message stream open. */
@@ -62,7 +49,12 @@ export class Peer {
       activate: () => this.#postSucceeded(),
       deactivate: (failure) => this.#postFailed(failure),
     };
-    this.#pipeline = new Pipeline(context, { id, picker: this.picker, status });
+    const onLost = (message: Message): void => this.#postLost(message);
+    this.#pipeline = new Pipeline(context, { id, picker: this.picker, status, onLost });
+    this.#appends = new AppendOrder({
+      post: (append, done) => this.#pipeline.postNow(append, done),
+      resume: (appends) => this.#sendAll(appends),
+    });
     this.#prober = new Prober(context, id, urls);
   }
 
@@ -113,10 +105,8 @@ export class Peer {
    * Without a suitable stream, the message goes through the pipeline.
    */
   send(message: Message): void {
-    const { message: messages, msgapp } = this.#writers;
-    const writer =
-      message.type === 'app' && msgapp.isAttached ? msgapp : messages.isAttached ? messages : null;
-    if ((writer ?? this.#pipeline).enqueue(message)) return;
+    const route = this.#routeOf(message);
+    if (route.enqueue(message)) return;
     this.#context.unreachable(this.id);
     this.#context.observer.sendFailed(this.id);
     this.#context.log.warn('dropped internal Raft message since sending buffer is full', {
@@ -124,9 +114,22 @@ export class Peer {
       'local-member-id': hexId(this.#context.memberId),
       from: hexId(message.from),
       'remote-peer-id': hexId(this.id),
-      'remote-peer-name': writer === null ? 'pipeline' : `stream ${writer.kind}`,
+      'remote-peer-name': route instanceof StreamWriter ? `stream ${route.kind}` : 'pipeline',
       'remote-peer-active': this.status.activeSinceMs !== null,
     });
+  }
+
+  #routeOf(message: Message): StreamWriter | Pipeline | AppendOrder {
+    const { message: messages, msgapp } = this.#writers;
+    if (message.type === 'app' && this.#appends.isPosting) return this.#appends;
+    if (message.type === 'app' && msgapp.isAttached) return msgapp;
+    if (messages.isAttached) return messages;
+    return isLargeAppend(message) ? this.#appends : this.#pipeline;
+  }
+
+  #sendAll(messages: readonly Message[]): void {
+    for (const message of messages) this.send(message);
+    this.flush();
   }
 
   /** Resolves with true if the peer accepted the snapshot. Rejects only on a bug. */
@@ -177,6 +180,16 @@ export class Peer {
     if (this.#streamless === 'open') this.#streamless = 'closed';
   }
 
+  /**
+   * Tells Raft that a POST has failed. A heartbeat or probe from before the stream opened is not
+   * reported, because the leader would send everything again that is now in flight on the stream.
+   */
+  #postLost(message: Message): void {
+    const isProbe = message.type === 'app' && !isLargeAppend(message);
+    if (this.#writers.message.isAttached && (isProbe || message.type === 'heartbeat')) return;
+    this.#context.unreachable(this.id);
+  }
+
   #postSucceeded(): void {
     this.status.activate();
     if (!this.#writers.message.isAttached) this.#streamless = 'open';
@@ -188,8 +201,7 @@ export class Peer {
     this.#streamless = 'closed';
     // Move the messages that wait for a POST to the new stream. Otherwise they could be stuck
     // behind a hanging POST, or arrive after newer messages on the stream.
-    for (const message of this.#pipeline.takeQueued()) this.send(message);
-    this.flush();
+    this.#sendAll(this.#pipeline.takeQueued());
   }
 
   /**
@@ -230,7 +242,8 @@ export class Remote {
     this.#context = context;
     this.#id = id;
     const status = new PeerStatus(context, id);
-    this.#pipeline = new Pipeline(context, { id, picker: new UrlPicker(urls), status });
+    const onLost = (): void => context.unreachable(id);
+    this.#pipeline = new Pipeline(context, { id, picker: new UrlPicker(urls), status, onLost });
   }
 
   send(message: Message): void {
@@ -246,146 +259,5 @@ export class Remote {
 
   close(): void {
     this.#pipeline.close();
-  }
-}
-
-// Posts messages to a peer that has not opened a stream. As in etcd, four requests run at once, on
-// connections that are kept alive.
-
-const SOURCE = 'pipeline';
-
-type PostStatus = Pick<PeerStatus, 'activate' | 'deactivate'>;
-
-class Pipeline {
-  readonly #context: PeerContext;
-  readonly #peer: MemberId;
-  readonly #picker: UrlPicker;
-  readonly #status: PostStatus;
-  readonly #timeoutMs: number;
-  readonly #queue: PipelineQueue;
-  #posts = 0;
-  readonly #closing = new AbortController();
-
-  constructor(
-    context: PeerContext,
-    peer: { readonly id: MemberId; readonly picker: UrlPicker; readonly status: PostStatus },
-  ) {
-    this.#context = context;
-    this.#peer = peer.id;
-    this.#picker = peer.picker;
-    this.#status = peer.status;
-    this.#timeoutMs = context.dialTimeoutMs + SOCKET_TIMEOUT_MS;
-    // Queued proposals expire after roughly the request timeout, when their clients have given up.
-    this.#queue = new PipelineQueue(this.#timeoutMs, () => context.observer.sendFailed(peer.id));
-  }
-
-  /** Queues a message to be posted. Returns false, and drops it, if the queue is full. */
-  enqueue(message: Message): boolean {
-    if (!this.#queue.add(message, this.#context.clock.monotonic())) return false;
-    this.#drainQueue();
-    return true;
-  }
-
-  /** Removes and returns the messages whose POST has not begun. */
-  takeQueued(): readonly Message[] {
-    const messages: Message[] = [];
-    for (let next = this.#take(); next !== null; next = this.#take()) messages.push(next);
-    return messages;
-  }
-
-  #take(): Message | null {
-    return this.#queue.take(this.#context.clock.monotonic());
-  }
-
-  close(): void {
-    this.#queue.clear();
-    this.#closing.abort();
-  }
-
-  #drainQueue(): void {
-    while (this.#posts < limits.peerPipelinePostsMax && !this.#closing.signal.aborted) {
-      const message = this.#take();
-      if (message === null) return;
-      this.#posts++;
-      const done = (): void => {
-        this.#posts--;
-        this.#drainQueue();
-      };
-      this.#context.boundary.run('peers', () => this.#post(message).finally(done));
-    }
-  }
-
-  async #post(message: Message): Promise<void> {
-    const { observer } = this.#context;
-    const url = this.#picker.pick();
-    const body = encodeMessage(message);
-    let reason: string | null;
-    try {
-      const response = await exchange(this.#context, {
-        url,
-        method: 'POST',
-        path: '/raft',
-        headers: { ...requestHeaders(this.#context), 'Content-Type': 'application/protobuf' },
-        connection: 'kept',
-        // Safety: never retry a proposal. The peer may have read it before the connection was
-        // reset, and it would then be applied twice.
-        isAtMostOnce: message.type === 'prop',
-        body,
-        timeoutMs: this.#timeoutMs,
-        responseBytesMax: limits.peerErrorBodyBytesMax,
-        signal: this.#closing.signal,
-      });
-      reason = postProblem(this.#context, { to: this.#peer, url: `${url}/raft`, response });
-    } catch (error) {
-      reason = reasonOf(error);
-    }
-    if (this.#closing.signal.aborted) return;
-    if (reason === null) {
-      this.#status.activate();
-      observer.sent(this.#peer, body.length);
-      return;
-    }
-    this.#picker.unreachable(url);
-    this.#status.deactivate({ action: 'write', source: SOURCE, reason });
-    this.#context.unreachable(this.#peer);
-    observer.sendFailed(this.#peer);
-  }
-}
-
-/** Returns why the peer rejected a POST, or `null` if it did not. Calls `removed` on status 403. */
-function postProblem(
-  context: Pick<PeerContext, 'log' | 'clusterId' | 'removed'>,
-  {
-    to,
-    url,
-    response,
-  }: { readonly to: MemberId; readonly url: string; readonly response: PeerResponse },
-): string | null {
-  const { log, clusterId, removed } = context;
-  const body = response.body.toString();
-  const remote = hexId(to);
-  switch (response.status) {
-    case 204:
-      return null;
-    case 403:
-      removed();
-      return MEMBER_REMOVED;
-    case 412:
-      switch (body.replace(/\n$/, '')) {
-        case INCOMPATIBLE_VERSION:
-          log.error('request sent was ignored by peer', { 'remote-peer-id': remote });
-          return INCOMPATIBLE_VERSION;
-        case CLUSTER_ID_MISMATCH:
-          log.error('request sent was ignored due to cluster ID mismatch', {
-            'remote-peer-id': remote,
-            'remote-peer-cluster-id': headerOf(response.headers, 'x-etcd-cluster-id'),
-            'local-member-cluster-id': hexId(clusterId),
-          });
-          return CLUSTER_ID_MISMATCH;
-        default:
-          return `unhandled error ${JSON.stringify(body)} when precondition failed`;
-      }
-    default:
-      return `unexpected http status ${response.status} while posting to "${url}"`;
   }
 }

@@ -28,24 +28,38 @@ interface Queued {
   readonly sinceMs: number;
 }
 
+interface Capacity {
+  readonly countMax: number;
+  readonly bytesMax: number;
+}
+
 export class PipelineQueue {
+  readonly #capacity: Capacity;
   readonly #proposalMsMax: number;
   readonly #onExpired: () => void;
   #queue: Queued[] = [];
   #bytes = 0;
 
   /** A proposal that has waited for `proposalMsMax` is dropped, and `onExpired` is called. */
-  constructor(proposalMsMax: number, onExpired: () => void) {
+  constructor(
+    proposalMsMax: number,
+    onExpired: () => void,
+    capacity: Capacity = {
+      countMax: limits.peerPipelineQueueMax,
+      bytesMax: limits.peerPipelineQueueBytesMax,
+    },
+  ) {
+    this.#capacity = capacity;
     this.#proposalMsMax = proposalMsMax;
     this.#onExpired = onExpired;
   }
 
   /** Queues or merges a message. Returns false, and drops it, if the queue is full. */
   add(message: Message, nowMs: number): boolean {
-    if (this.#bytes >= limits.peerPipelineQueueBytesMax) return false;
+    if (this.#bytes >= this.#capacity.bytesMax) return false;
     const bytes = messageBytesMax(message);
     if (this.#merge(message, bytes, nowMs)) return true;
-    if (this.#queue.length >= limits.peerPipelineQueueMax) return false;
+    if (this.#queue.length >= this.#capacity.countMax) return false;
     this.#queue.push({ message, bytes, sinceMs: nowMs });
     this.#bytes += bytes;
     return true;
@@ -60,6 +74,12 @@ export class PipelineQueue {
       this.#onExpired();
     }
     return null;
+  }
+
+  takeAll(nowMs: number): readonly Message[] {
+    const messages: Message[] = [];
+    for (let next = this.take(nowMs); next !== null; next = this.take(nowMs)) messages.push(next);
+    return messages;
   }
 
   clear(): void {

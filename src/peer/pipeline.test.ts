@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { createServer, type ServerResponse } from 'node:http';
 import { type AddressInfo, connect, type Socket } from 'node:net';
-import { afterEach, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { cleanups, closeAll, start } from '../../test/support/transports.ts';
 import { eventually } from '../../test/support/until.ts';
@@ -13,6 +13,7 @@ import type { MemberId } from '../base/types.ts';
 import { decodeMessage } from '../codec/raftpb.ts';
 import type { Message } from '../raft/messages.ts';
 import { snapshotRequest } from '../replica/snapshot/snapshot-request.ts';
+import { SOCKET_TIMEOUT_MS, silentObserver } from './context.ts';
 import { PipelineQueue } from './pipeline-queue.ts';
 
 afterEach(closeAll);
@@ -30,8 +31,8 @@ function proposal(n: number, size?: number): Message {
   return { type: 'prop', from, to, entries };
 }
 
-function append(index: number): Message {
-  const entries = [{ type: 'normal', term, index: index + 1, data: bytesOf(index) }] as const;
+function append(index: number, size?: number): Message {
+  const entries = [{ type: 'normal', term, index: index + 1, data: bytesOf(index, size) }] as const;
   return { type: 'app', from, to, term, index, logTerm: term, entries, commit: index };
 }
 
@@ -60,13 +61,21 @@ async function withoutStream() {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   cleanups.push(async () => server.close().closeAllConnections());
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const member = await start({ id: from, clock: new HandClock() });
+  const clock = new HandClock();
+  const sendFailed = vi.fn();
+  const member = await start({ id: from, clock, observer: { ...silentObserver, sendFailed } });
   member.transport.setMembers([{ id: to, peerUrls: [url] }], new Set());
-  const respond = (): void => {
-    for (const response of held ?? []) response.writeHead(204).end();
+  const respond = (status = 204): void => {
+    for (const response of held ?? []) response.writeHead(status).end();
     held = null;
   };
-  return { member, posted, sockets, respond };
+  const openStreams = async () => {
+    const peer = await start({ id: to, clock: new HandClock() });
+    peer.knows(member);
+    await eventually(() => member.streamsTo(peer) === 2);
+    return peer;
+  };
+  return { member, clock, posted, sockets, respond, openStreams, sendFailed };
 }
 
 it('the pipeline reuses its connections to post proposals', async () => {
@@ -112,16 +121,80 @@ it('the pipeline merges queued reads, heartbeats and acknowledgements, so that a
 });
 
 it('messages queued in the pipeline move to a newly opened stream, ahead of newer messages', async () => {
-  const { member, posted } = await withoutStream();
+  const { member, posted, openStreams } = await withoutStream();
   for (const n of numbers(POSTS + 2)) member.transport.send([proposal(n)]);
   await eventually(() => posted.length === POSTS);
-  const peer = await start({ id: to, clock: new HandClock() });
-  peer.knows(member);
-  await eventually(() => member.streamsTo(peer) === 2);
+  const peer = await openStreams();
   member.transport.send([proposal(99)]);
   await eventually(() => entriesOf(peer.received).includes(99));
   expect(entriesOf(peer.received)).toEqual([POSTS, POSTS + 1, 99]);
 });
+
+describe('while a large append is being posted', () => {
+  const LARGE = 600_000;
+  const heartbeat: Message = { type: 'heartbeat', from, to, term, commit: 0, context: bytesOf(0) };
+
+  async function posting(count: number) {
+    const parts = await withoutStream();
+    parts.member.transport.send([...numbers(count).map((n) => append(n, LARGE)), heartbeat]);
+    await eventually(() => parts.posted.length >= 2);
+    return parts;
+  }
+
+  it('later appends wait and follow in order, but heartbeats do not wait', async () => {
+    const count = limits.peerPipelineQueueMax + 2;
+    const { member, posted, respond } = await posting(count);
+    expect(posted.map(({ type }) => type).sort()).toEqual(['app', 'heartbeat']);
+    respond();
+    await eventually(() => posted.length === count + 1);
+    expect(entriesOf(posted)).toEqual(numbers(count));
+    expect(member.unreachable).toEqual([]);
+  });
+
+  it('a new stream gets the later appends only once the first has arrived', async () => {
+    const { member, respond, openStreams } = await posting(2);
+    const peer = await openStreams();
+    member.transport.send([append(2), proposal(99)]);
+    await eventually(() => entriesOf(peer.received).length > 0);
+    respond();
+    await eventually(() => entriesOf(peer.received).length === 3);
+    expect(entriesOf(peer.received)).toEqual([99, 1, 2]);
+  });
+
+  it('a failure drops the later appends, and is reported even if a stream has opened', async () => {
+    const { member, respond, openStreams } = await posting(2);
+    const peer = await openStreams();
+    respond(500);
+    await eventually(() => member.unreachable.length > 0);
+    member.transport.send([append(0)]);
+    await eventually(() => entriesOf(peer.received).length > 0);
+    expect(entriesOf(peer.received)).toEqual([0]);
+  });
+
+  it('its timeout allows for its size', async () => {
+    const { member, clock, posted, respond } = await posting(2);
+    await clock.advance(2 * SOCKET_TIMEOUT_MS);
+    respond();
+    await eventually(() => entriesOf(posted).length === 2);
+    expect(member.unreachable).toEqual([to]);
+  });
+});
+
+it.each([
+  ['a probe', 'nothing', append(0), []],
+  ['a proposal', 'the peer', proposal(0), [to]],
+])(
+  'after a stream has opened, the failed POST of %s reports %s as unreachable',
+  async (_kind, _outcome, message, reported) => {
+    const { member, posted, respond, openStreams, sendFailed } = await withoutStream();
+    member.transport.send([message]);
+    await eventually(() => posted.length === 1);
+    await openStreams();
+    respond(500);
+    await eventually(() => sendFailed.mock.calls.length > 0);
+    expect(member.unreachable).toEqual(reported);
+  },
+);
 
 it('the peer server closes a connection that is idle for five seconds, but not during a request', async () => {
   const member = await start({ id: from });

@@ -33,6 +33,7 @@ function attached() {
     Object.assign(socket, { setNoDelay() {} }) as unknown as Socket,
   );
   return {
+    writer,
     socket,
     unreachable,
     writes,
@@ -80,4 +81,23 @@ describe.each([10, 100_000])('an outbound stream with messages of %i bytes', (by
     complete();
     expect(writes).toHaveLength(3);
   });
+});
+
+it('a write of a full append may take four timeouts, but no longer', async () => {
+  const { socket, send, pass } = attached();
+  send(limits.appendBytesMax);
+  await pass(4 * SOCKET_TIMEOUT_MS);
+  expect(socket.destroyed).toBe(false);
+  await pass(100);
+  expect(socket.destroyed).toBe(true);
+});
+
+it('empty appends behind a long write do not fill the queue', () => {
+  const { writer, send } = attached();
+  send(limits.peerSocketBytesMax);
+  const empty = { type: 'app', from: SELF, to: PEER, term: 1, logTerm: 1, index: 1 } as const;
+  const accepted = Array.from({ length: limits.peerStreamQueueMax + 1 }, (_, commit) =>
+    writer.enqueue({ ...empty, entries: [], commit }),
+  );
+  expect(accepted).not.toContain(false);
 });

@@ -14,7 +14,7 @@ import { limits } from '../base/limits.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerStatus } from './context.ts';
-import { type PeerContext, SOCKET_TIMEOUT_MS } from './context.ts';
+import { type PeerContext, SOCKET_TIMEOUT_MS, writeTimeoutMs } from './context.ts';
 import {
   AppendEncoder,
   type FrameEncoder,
@@ -48,6 +48,10 @@ interface Connection {
   readonly checksProposalTerms: boolean;
   /** When the socket's unsent bytes began to wait, or last made progress. */
   progressMs: number;
+}
+
+function isEmptyAppend(message: Message | undefined): boolean {
+  return message?.type === 'app' && message.entries.length === 0;
 }
 
 export class StreamWriter {
@@ -109,6 +113,12 @@ export class StreamWriter {
 
   /** Queues a message until `flush`. Returns false, and drops it, if the queue is full. */
   enqueue(message: Message): boolean {
+    // A follower that is behind is sent an empty append for every batch of reads. Behind a long
+    // transfer they would fill the queue, so each replaces the previous one.
+    if (isEmptyAppend(message) && isEmptyAppend(this.#queue.at(-1))) {
+      this.#queue[this.#queue.length - 1] = message;
+      return true;
+    }
     if (this.#queue.length >= limits.peerStreamQueueMax) return false;
     if (this.#queuedBytes >= limits.peerStreamQueueBytesMax) return false;
     this.#queue.push(message);
@@ -119,8 +129,9 @@ export class StreamWriter {
   tick(nowMs: number): void {
     const connection = this.#connection;
     if (connection === null) return;
-    const isWriting = connection.socket.writableLength > 0;
-    if (isWriting && nowMs - connection.progressMs >= SOCKET_TIMEOUT_MS) {
+    const unsentBytes = connection.socket.writableLength;
+    const isWriting = unsentBytes > 0;
+    if (isWriting && nowMs - connection.progressMs >= writeTimeoutMs(unsentBytes)) {
       this.#fail('write', 'i/o timeout');
       return;
     }

@@ -108,7 +108,7 @@ describe('a stream', () => {
     await eventually(() => deaf.answered() >= 3);
   });
 
-  it('is closed, and its queue dropped, after a write timeout of five seconds', async () => {
+  it('is closed, and its queue dropped, after a write timeout of five seconds for each 256 KiB', async () => {
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const id = 0xb2n as MemberId;
@@ -118,7 +118,7 @@ describe('a stream', () => {
     stuck.socket.pause();
     const megabytes = Array.from({ length: 32 }, (_, i) => append(a, { id }, i, 1024 * 1024));
     a.transport.send(megabytes);
-    await clock.advance(4900);
+    await clock.advance(19_900);
     expect(lost(a)).toHaveLength(0);
     a.unreachable.length = 0;
     await clock.advance(200);
