@@ -50,6 +50,8 @@ export class Link implements Quality {
   repeated = HEALTHY.repeated;
   delayMs = HEALTHY.delayMs;
   jitterMs = HEALTHY.jitterMs;
+  /** The bytes of the Raft messages and snapshots that the link has carried. */
+  bytes = 0;
   readonly #cuts: Lifetimes<null>;
   readonly #slowdowns: Lifetimes<Partial<Quality>>;
 
@@ -317,6 +319,7 @@ export class SimPeers implements Peers {
       if (link.isCut) this.#lost(message.to);
       return;
     }
+    link.bytes += bytes.length;
     // Never duplicate a forwarded proposal. It would be applied twice, as in etcd, and neither
     // etcd's transport nor ours resends one.
     const isDuplicated = message.type !== 'prop' && this.#network.chance(link.repeated);
@@ -440,6 +443,7 @@ export class SimPeers implements Peers {
       }
       const next = await Promise.race([chunks.next(), broken]);
       if (next.done === true) return;
+      link.bytes += next.value.length;
       yield Uint8Array.prototype.slice.call(next.value);
     }
   }
