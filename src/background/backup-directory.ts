@@ -5,9 +5,9 @@
  * the directory may be a network mount that stops responding.
  */
 
-import { open, readdir, rename, rm } from 'node:fs/promises';
+import { readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { fsync } from '../platform/file-sync.ts';
+import { syncOutputDir } from '../platform/disk.ts';
 
 interface Backup {
   readonly path: string;
@@ -45,7 +45,7 @@ export class BackupDirectory {
     try {
       await write(path + PART);
       await rename(path + PART, path);
-      await this.#sync();
+      await syncOutputDir(this.#path);
     } catch (error) {
       // Ignore cleanup errors, which would hide the cause.
       await Promise.allSettled([rm(path + PART), rm(path)]);
@@ -71,13 +71,6 @@ export class BackupDirectory {
       files.push({ path, sequence: Number(sequence), takenMs: parseTime(time) });
     }
     return files.sort((a, b) => a.sequence - b.sequence);
-  }
-
-  async #sync(): Promise<void> {
-    // Windows cannot sync a directory; NTFS journals its entries.
-    if (process.platform === 'win32') return;
-    const directory = await open(this.#path, 'r');
-    await fsync(directory).finally(() => directory.close());
   }
 }
 

@@ -76,6 +76,7 @@ export interface Disk {
   list(path: string): Promise<readonly string[]>;
   /** `create` fails when the file exists; `read` and `write` fail when it does not. */
   open(path: string, mode: OpenMode): Promise<DiskFile>;
+  /** Nothing may be open at or below `from`: on a Windows folder under WSL, that does not work. */
   rename(from: string, to: string): Promise<void>;
   /** Removes a file or a whole directory; a missing one is not an error. */
   remove(path: string): Promise<void>;

@@ -68,6 +68,10 @@ function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
       const fd = fs.openSync(path, 'r');
       try {
         if (syncs) await fsync(fd);
+      } catch (cause) {
+        if (!isUnsupported(cause)) throw cause;
+        const message = `the file system of ${path} cannot sync a directory, which a data directory needs`;
+        throw Object.assign(new Error(message, { cause }), { code: codeOf(cause) });
       } finally {
         fs.closeSync(fd);
       }
@@ -106,13 +110,30 @@ export async function storeNames(disk: Disk, created: readonly string[]): Promis
   }
 }
 
+/**
+ * Makes the name of a file for the user, such as a backup, as durable as its file system allows.
+ * Some, like VirtualBox's shared folders, cannot sync a directory.
+ */
+export async function syncOutputDir(path: string): Promise<void> {
+  await systemDisk.syncDir(path).catch((cause: unknown) => {
+    if (!isUnsupported(cause)) throw cause;
+  });
+}
+
 function isDir(path: string): boolean {
   return fs.statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }
 
 function isMissing(cause: unknown): boolean {
-  const code = types.isNativeError(cause) && 'code' in cause ? cause.code : undefined;
-  return code === 'ENOENT' || code === 'ENOTDIR';
+  return ['ENOENT', 'ENOTDIR'].includes(codeOf(cause));
+}
+
+function isUnsupported(cause: unknown): boolean {
+  return ['EINVAL', 'ENOTSUP'].includes(codeOf(cause));
+}
+
+function codeOf(cause: unknown): string {
+  return types.isNativeError(cause) && 'code' in cause ? String(cause.code) : '';
 }
 
 class SystemFile implements DiskFile {
@@ -275,8 +296,7 @@ function withGoError(call: string, path: string, act: () => unknown): void {
   try {
     act();
   } catch (cause) {
-    const code = types.isNativeError(cause) && 'code' in cause ? String(cause.code) : '';
-    const reason = REASONS[code];
+    const reason = REASONS[codeOf(cause)];
     if (reason === undefined) throw cause;
     throw new Error(`${call} ${path}: ${reason}`, { cause });
   }

@@ -8,16 +8,7 @@
  */
 
 import { randomUUID } from 'node:crypto';
-import {
-  closeSync,
-  fstatSync,
-  mkdirSync,
-  openSync,
-  readdirSync,
-  renameSync,
-  rmSync,
-  statSync,
-} from 'node:fs';
+import { closeSync, fstatSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { mkdtemp, rm, symlink } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { unsandboxed } from '../base/unsandboxed.ts';
@@ -25,6 +16,7 @@ import { unsandboxed } from '../base/unsandboxed.ts';
 export type Unlock = () => Promise<void>;
 
 const CLAIM = /^claim-(\d{1,9})-/;
+const CLAIM_ATTEMPTS_MAX = 1000;
 
 /**
  * Locks `dir`, creating it if needed. The directory must be used for nothing else. Resolves with a
@@ -56,22 +48,26 @@ export async function tryLock(dir: string): Promise<Unlock | null> {
   }
 }
 
+/**
+ * Opens a file whose name contains its own descriptor. The file is not renamed to that name, because
+ * a descriptor does not survive that on a Windows folder under WSL. Instead, each attempt expects
+ * the descriptor of the previous one, which is right unless another thread has opened or closed a
+ * file in between.
+ */
 function claim(dir: string): { readonly name: string; readonly release: () => void } {
-  const id = randomUUID();
-  const unnamed = join(dir, `new-${id}`);
-  const fd = openSync(unnamed, 'wx', 0o600);
-  const name = `claim-${fd}-${id}`;
-  const release = (): void => {
-    closeSync(fd);
-    rmSync(join(dir, name), { force: true });
-  };
-  try {
-    renameSync(unnamed, join(dir, name));
-  } catch (error) {
+  let expected = 0;
+  for (let attempt = 0; attempt < CLAIM_ATTEMPTS_MAX; attempt++) {
+    const name = `claim-${expected}-${randomUUID()}`;
+    const fd = openSync(join(dir, name), 'wx', 0o600);
+    const release = (): void => {
+      closeSync(fd);
+      rmSync(join(dir, name), { force: true });
+    };
+    if (fd === expected) return { name, release };
     release();
-    throw error;
+    expected = fd;
   }
-  return { name, release };
+  throw new Error(`cannot lock ${dir}: other threads keep opening and closing files`);
 }
 
 function isHeldHere(dir: string, name: string): boolean {

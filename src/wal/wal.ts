@@ -623,15 +623,18 @@ export class Wal {
     const sequence = must(this.#segments.at(-1), 'a segment').sequence + 1;
     const firstIndex = this.#lastIndex + 1;
     const name: SegmentName = { file: segmentFile(sequence, firstIndex), sequence, firstIndex };
-    await this.#disk.rename(`${this.#dir}/${this.#nextFile()}`, `${this.#dir}/${name.file}`);
+    const path = `${this.#dir}/${name.file}`;
+    this.#next = null;
+    await file.close();
+    await this.#disk.rename(`${this.#dir}/${this.#nextFile()}`, path);
     await this.#disk.syncDir(this.#dir);
-    await this.#file.close();
+    const previous = this.#file;
+    this.#file = await this.#disk.open(path, 'write');
+    await previous.close();
     this.#segments.push(name);
     this.#isCutWanted = false;
-    this.#next = null;
-    this.#file = file;
     this.#head = header.length;
-    this.#preallocatedBytes = await file.size();
+    this.#preallocatedBytes = await this.#file.size();
   }
 }
 

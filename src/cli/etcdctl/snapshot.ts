@@ -68,7 +68,7 @@ const saveCommand: Command = {
 async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Promise<void> {
   // Imported lazily, because this file is loaded with the whole command tree.
   const { lstat, open, rename, rm } = await import('node:fs/promises');
-  const { systemDisk } = await import('../../platform/disk.ts');
+  const { syncOutputDir } = await import('../../platform/disk.ts');
   const { call, log } = cluster;
   if ((await lstat(path).catch(() => null))?.isDirectory()) {
     throw interrupted(`${path} is a directory; give the name of a file`);
@@ -89,7 +89,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
     await fsync(file);
     await file.close();
     await rename(part, path);
-    await systemDisk.syncDir(dirname(path));
+    await syncOutputDir(dirname(path));
     log.info('saved', { path });
     call.out(`Snapshot saved at ${path}\n`);
     if (version !== '') call.out(`Server version ${version}\n`);

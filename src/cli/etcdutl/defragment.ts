@@ -6,13 +6,15 @@ import type { Log } from '../../log/log.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { statOf } from '../commands/files.ts';
 import { keepingOwner } from './ownership.ts';
-import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
+import { databaseOf, findDatabase, openDatabase, whileLocked } from './stopped-member.ts';
 
 export async function defragment(dataDir: string, timeoutMs: number, log: Log): Promise<void> {
   const path = databaseOf(dataDir);
   statOf(path);
   if (findDatabase(path) !== path) throw new Error(FOREIGN);
-  await keepingOwner(path, null, () => compact(path, timeoutMs, log));
+  await keepingOwner(path, null, () =>
+    whileLocked(path, timeoutMs, () => compact(path, timeoutMs, log)),
+  );
 }
 
 async function compact(path: string, timeoutMs: number, log: Log): Promise<void> {

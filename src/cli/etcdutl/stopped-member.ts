@@ -43,28 +43,27 @@ export function lockDirectoryOf(database: string): string | null {
   return isInDataDir && existsSync(lock) ? lock : null;
 }
 
-/**
- * Holds the directory lock until the engine is closed. An older format is migrated, and damage that
- * the migration finds is reported only to `log`.
- */
-export async function openDatabase(
+/** Runs `change` under the directory lock, if there is one, which keeps the member from starting. */
+export async function whileLocked(
   database: string,
   timeoutMs: number,
-  log: Log,
-): Promise<LevelEngine> {
+  change: () => Promise<void>,
+): Promise<void> {
   const lock = lockDirectoryOf(database);
-  const unlock =
-    lock === null ? async () => {} : await waitForLock(database, timeoutMs, () => tryLock(lock));
+  if (lock === null) return change();
+  const unlock = await waitForLock(database, timeoutMs, () => tryLock(lock));
+  await change().finally(unlock);
+}
+
+/**
+ * Opens a backend that the caller has locked. An older format is migrated, and damage that the
+ * migration finds is reported only to `log`.
+ */
+export function openDatabase(database: string, timeoutMs: number, log: Log): Promise<LevelEngine> {
   const options: LevelEngineOptions = {
-    onClosed: unlock,
     onNotice: (level, message, fields) => log[level](message, fields),
   };
-  try {
-    return await retryWhileLocked(timeoutMs, () => LevelEngine.open(database, options));
-  } catch (error) {
-    await unlock();
-    throw error;
-  }
+  return retryWhileLocked(timeoutMs, () => LevelEngine.open(database, options));
 }
 
 /** Retries `attempt` until it gets the lock. A timeout of 0 waits indefinitely. */

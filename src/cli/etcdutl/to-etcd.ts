@@ -23,7 +23,7 @@ import { statOf } from '../commands/files.ts';
 import { backendPosition, checkConsistency, checkDataLossMarkers, readWal } from './consistency.ts';
 import { oldestRelease } from './oldest-release.ts';
 import { keepingOwner } from './ownership.ts';
-import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
+import { databaseOf, findDatabase, openDatabase, whileLocked } from './stopped-member.ts';
 import { v2Problem } from './v2-data.ts';
 
 interface ToEtcdOptions {
@@ -51,12 +51,13 @@ export async function toEtcd(options: ToEtcdOptions): Promise<void> {
     log.info("the data directory is already in etcd's format", { 'data-dir': dataDir });
     return;
   }
-  await keepingOwner(path, options.walDir, () => convert(options, path, snapDir));
+  await keepingOwner(path, options.walDir, () =>
+    whileLocked(path, options.timeoutMs, () => convert(options, path, snapDir)),
+  );
 }
 
 async function convert(options: ToEtcdOptions, path: string, snapDir: string): Promise<void> {
   const { disk, dataDir, walDir, timeoutMs, force = false, log } = options;
-  // The engine's lock keeps a member from starting until the conversion is complete.
   const engine = await openDatabase(path, timeoutMs, log);
   try {
     // Check the WAL first. The snapshot record that the conversion appends would make a truncated
@@ -73,6 +74,8 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
     const oldest = oldestRelease(get, wal.entries);
     const position = await writeState(disk, engine, snapDir);
     await writeSnapshotRecord(await Wal.open(disk, walDir, { clock: systemClock }), position);
+    // A Windows folder refuses to rename a directory that has open files.
+    await engine.close();
     const kept = await replaceDatabase(disk, snapDir);
     log.info('converted the data directory; the old database is kept until you delete it', {
       'data-dir': dataDir,

@@ -11,7 +11,7 @@ import { open } from 'node:fs/promises';
 import { dirname, join, sep } from 'node:path';
 import { assert } from '../../../base/assert.ts';
 import type { Engine } from '../../../base/ports.ts';
-import { systemDisk } from '../../../platform/disk.ts';
+import { syncOutputDir, systemDisk } from '../../../platform/disk.ts';
 import { fsync } from '../../../platform/file-sync.ts';
 import { openImage } from '../../../replica/snapshot/snapshot-file.ts';
 import { LevelEngine } from '../../../storage/level-engine.ts';
@@ -62,7 +62,7 @@ export async function salvage(options: SalvageOptions): Promise<Report> {
     const { totalKey } = await snapshotStatus(draft, false, () => options.signal.throwIfAborted());
     assert(totalKey === report.keys, 'the snapshot holds the keys that were salvaged');
     await systemDisk.rename(draft, output);
-    await systemDisk.syncDir(scratchIn);
+    await syncOutputDir(scratchIn);
     return report;
   } finally {
     await systemDisk.remove(draft);
