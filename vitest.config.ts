@@ -10,6 +10,15 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
 // Some suites replace TMPDIR with a directory that is removed after the run.
 process.env['ETCD_TEST_CACHE'] = CACHE;
+// grpc-js sends even calls to loopback through `http_proxy`.
+process.env['no_grpc_proxy'] = '127.0.0.0/8,localhost';
+
+/** The quick suites reach nothing beyond this machine. The others may need a proxy for downloads. */
+const NO_PROXIES = Object.fromEntries(
+  Object.keys(process.env)
+    .filter((name) => /^(https?|grpc|all)_proxy$/i.test(name))
+    .map((name) => [name, '']),
+);
 
 /** Files share a worker process, which takes longer to start than most of them take to run. */
 const SHARED_WORKERS: Options = {
@@ -28,6 +37,7 @@ const SERIAL: Options = { fileParallelism: false, testTimeout: 300_000, hookTime
 
 const UNIT: Options = {
   ...SHARED_WORKERS,
+  env: NO_PROXIES,
   // Many tests of the kit provoke these. Node still emits them, but does not print them.
   execArgv: ['SEED_WITHOUT_CALLS', 'SKIPPED_OUTAGE', 'SPARED_CALL'].map(
     (code) => `--disable-warning=ETCD_NODE_${code}`,
@@ -36,7 +46,7 @@ const UNIT: Options = {
 
 /** `*.NAME.test.ts` is in the suite NAME, and any other test file is in `unit`. */
 const SUITES: Readonly<Record<string, Options>> = {
-  medium: SHARED_WORKERS,
+  medium: { ...SHARED_WORKERS, env: NO_PROXIES },
   // CI runs other suites at the same time.
   slow: { ...SHARED_WORKERS, testTimeout: 300_000, hookTimeout: 180_000 },
   long: { ...SHARED_WORKERS, ...SERIAL, isolate: true },
