@@ -3,9 +3,10 @@
  */
 
 import type { StartupObserver } from '../base/ports.ts';
-import { hexId } from '../base/types.ts';
+import { hexId, type MemberId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
+import type { PeerAddress } from '../raft/peers.ts';
 import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
 
 /**
@@ -19,6 +20,10 @@ const NO_LEADER_ADVICE =
   'start or reconnect the members that are down. Only if half of the voters or more are gone for ' +
   'good or have lost their WAL, recover from lost quorum: stop all members, start the one with the ' +
   'latest data with --force-new-cluster, and add the others again with empty data directories';
+
+const CERTIFICATE_ADVICE =
+  'a peer is running, but a certificate is rejected. Renew or replace the peer certificates of ' +
+  'both members, and check their CAs and clocks. The data needs no recovery';
 
 const CONTRADICTED_ADVICE =
   "a leader has contradicted this member's log. If this lasts while the others serve, keep a copy " +
@@ -67,6 +72,8 @@ export class AvailabilityLog {
 
   #warn(reason: string, waitedMs: number, nowMs: number): void {
     const { applied, commit, lead, memberId } = this.#replica;
+    const unreachable = this.#unreachable();
+    const rejections = unreachable.flatMap(({ id }) => this.#rejectionOf(id));
     this.#loggedMs = nowMs;
     this.#startup?.waiting(reason);
     this.#log.warn('member cannot serve requests', {
@@ -75,10 +82,11 @@ export class AvailabilityLog {
       'awaited-peers': this.#replica.awaited?.members,
       waited: goDuration(Math.round(waitedMs)),
       'leader-id': lead === null ? undefined : hexId(lead),
-      'unreachable-peers': this.#unreachable(),
+      'unreachable-peers': unreachable.map(({ id, peerUrls }) => `${hexId(id)}=${peerUrls.join()}`),
+      'certificate-errors': rejections.length === 0 ? undefined : rejections,
       'applied-index': applied,
       'commit-index': commit,
-      advice: this.#advice(),
+      advice: rejections.length === 0 ? this.#advice() : CERTIFICATE_ADVICE,
     });
   }
 
@@ -104,11 +112,16 @@ export class AvailabilityLog {
       : 'entries or a snapshot from the leader';
   }
 
-  #unreachable(): readonly string[] {
+  #rejectionOf(id: MemberId): readonly string[] {
+    const failure = this.#replica.peers.failureOf?.(id) ?? '';
+    return failure.includes('certificate') ? [`${hexId(id)}: ${failure}`] : [];
+  }
+
+  #unreachable(): readonly PeerAddress[] {
     const { memberId, peers, remotes } = this.#replica;
     const members = this.#replica.view().members.list();
-    return (members.length > 0 ? members : remotes)
-      .filter(({ id }) => id !== memberId && peers.activeSinceMs(id) === null)
-      .map(({ id, peerUrls }) => `${hexId(id)}=${peerUrls.join()}`);
+    return (members.length > 0 ? members : remotes).filter(
+      ({ id }) => id !== memberId && peers.activeSinceMs(id) === null,
+    );
   }
 }

@@ -99,6 +99,7 @@ export class PeerStatus {
   readonly #context: Pick<PeerContext, 'clock' | 'log' | 'observer'>;
   readonly #peer: MemberId;
   #sinceMs: number | null = null;
+  #failure: string | null = null;
 
   constructor(context: Pick<PeerContext, 'clock' | 'log' | 'observer'>, peer: MemberId) {
     this.#context = context;
@@ -110,7 +111,13 @@ export class PeerStatus {
     return this.#sinceMs;
   }
 
+  /** Why the last connection to the peer failed, or `null` if none has since it was active. */
+  get failure(): string | null {
+    return this.#failure;
+  }
+
   activate(): void {
+    this.#failure = null;
     if (this.#sinceMs !== null) return;
     const { clock, log, observer } = this.#context;
     this.#sinceMs = clock.monotonic();
@@ -120,6 +127,7 @@ export class PeerStatus {
 
   deactivate({ action, source, reason }: Failure): void {
     const { log, observer } = this.#context;
+    this.#failure = reason;
     const id = hexId(this.#peer);
     const error = `failed to ${action} ${id} on ${source} (${reason})`;
     if (this.#sinceMs === null) {

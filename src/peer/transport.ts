@@ -185,6 +185,10 @@ export class Transport implements Peers {
     return this.#peers.get(id)?.status.activeSinceMs ?? null;
   }
 
+  failureOf(id: MemberId): string | null {
+    return this.#peers.get(id)?.status.failure ?? null;
+  }
+
   checksProposalTerms(id: MemberId): boolean {
     const checks = this.#peers.get(id)?.checksProposalTerms() ?? false;
     if (!checks) this.#flushUnreachable();

@@ -81,6 +81,8 @@ export interface Peers {
   setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void;
   /** Monotonic time at which the connection to the peer became active, or `null` if it is down. */
   activeSinceMs(id: MemberId): number | null;
+  /** Why the connection to the peer is down, or `null` if it is not or the reason is unknown. */
+  failureOf?(id: MemberId): string | null;
   /**
    * Whether peer `id` checks the term of forwarded proposals. Such a peer drops a proposal whose
    * entry names a term other than the peer's current one, which lets the proposer retry safely

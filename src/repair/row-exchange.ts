@@ -82,6 +82,7 @@ export class RowExchange implements Donors {
       activeSinceMs: (id) => peers.activeSinceMs(id),
       linkTo: (id) => peers.linkTo(id),
       checksProposalTerms: (id) => peers.checksProposalTerms(id),
+      failureOf: (id) => peers.failureOf?.(id) ?? null,
       close: () => peers.close(),
     };
   }

@@ -179,7 +179,7 @@ export interface ReplicaPeers extends ReplicaStatus {
 /** For metrics, and for the log lines that explain why a member does not serve requests. */
 export interface ReplicaDiagnostics extends ReplicaStatus {
   raftStatus(): RaftStatus;
-  readonly peers: Pick<Peers, 'activeSinceMs'>;
+  readonly peers: Pick<Peers, 'activeSinceMs' | 'failureOf'>;
   /** The number of this member's proposals whose callers are still waiting for a result. */
   readonly pendingProposals: number;
   /** The monotonic time at which the oldest waiting proposal or read began, or else infinity. */

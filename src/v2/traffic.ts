@@ -59,6 +59,7 @@ export class Traffic {
       activeSinceMs: (id) => peers.activeSinceMs(id),
       linkTo: (id) => peers.linkTo(id),
       checksProposalTerms: (id) => peers.checksProposalTerms(id),
+      failureOf: (id) => peers.failureOf?.(id) ?? null,
       close: () => peers.close(),
     };
   }

@@ -156,6 +156,7 @@ export class PeerNetwork {
       },
       linkTo: (id) => inner.linkTo(id),
       checksProposalTerms: (id) => inner.checksProposalTerms(id),
+      failureOf: (id) => inner.failureOf?.(id) ?? null,
       activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
       close: () => {
         for (const route of this.#inFlight.keys()) this.#arrived(route);
