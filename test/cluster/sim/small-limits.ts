@@ -58,7 +58,7 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
     raftLogBytesAloneMax: limits.raftLogBytesMax / 16,
     walBytesPerSnapshotAloneMax: limits.walBytesPerSnapshotMax / 8,
     // Some seeds have entries that are too large for a probe.
-    probeBytesMax: limits.raftLogStepEntries === 10 ? 1 : REAL.probeBytesMax,
+    probeBytesMax: limits.raftLogStepEntries < 10 ? 1 : REAL.probeBytesMax,
     // The simulated load is light, and should reach the syncs on the event loop too.
     walLoopSyncIntervalMsMax: limits.stepKeysMax < 100 ? 1000 : 20,
   });
