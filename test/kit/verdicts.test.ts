@@ -1,9 +1,14 @@
 /** The options and counts of the kit that decide whether a user's test passes. */
 
+import { spawnSync } from 'node:child_process';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
+import { type Etcd, op, startCluster, startEtcd } from '../../src/index.ts';
+import { startControl } from '../../src/kit/control/server.ts';
 import type { FixtureOptions } from '../../src/kit/embed/fixture.ts';
 import { clusterKit, memberKit, type Suite } from '../../src/kit/embed/runners/suite.ts';
+import { clusterFixtures, memberFixtures, TestRun } from '../../src/kit/embed/runners/test-run.ts';
+import { controlCaller } from '../support/control.ts';
+import { gatewayPut } from '../support/post.ts';
 
 describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
   /** Begins a test as every runner does. The runner calls `check` after a test has passed. */
@@ -42,6 +47,25 @@ describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
     for (const key of keys)
       await expect(server.client.put(key, '')).rejects.toThrow('made to fail');
     await expect(check()).rejects.toThrow(/oldest.* was never hit/);
+  });
+
+  it('fails for a cleared fault that 100 others followed, which were hit and cleared', async () => {
+    const { server, check } = await begin();
+    server.fail({ method: 'put', key: 'oldest' }).clear();
+    for (let i = 0; i <= 100; i++) {
+      server.fail({ method: 'put', code: 'INTERNAL' });
+      await expect(server.client.put('a', '')).rejects.toThrow('made to fail');
+    }
+    await expect(check()).rejects.toThrow(/oldest.* was never hit/);
+  });
+
+  it('fails for the fault of a link, but not for one that was hit fewer than its times', async () => {
+    const { server, check } = await begin();
+    server.fail({ method: 'put', times: 3, code: 'INTERNAL' });
+    await expect(server.client.put('a', '')).rejects.toThrow('made to fail');
+    await check();
+    (await server.link()).cut();
+    await expect(check()).rejects.toThrow(/cut.* was never hit/);
   });
 
   it.each([
@@ -87,4 +111,183 @@ it('a hold is reached count times only once that many calls are held', async () 
   await expect(hold.reached({ count: 3, timeout: 1 })).rejects.toThrow('not reached 3 times');
   hold.release();
   await Promise.all(puts);
+});
+
+it.each([
+  ['test', memberFixtures, {}],
+  ['clusterTest', clusterFixtures, { size: 1 }],
+])(
+  '%s of Jest and node:test checks the faults of its hooks and body at the end',
+  async (_, start, options) => {
+    type Fixtures = { etcd?: Etcd; cluster?: Etcd };
+    const inject =
+      (key: string) =>
+      ({ etcd, cluster }: Fixtures) =>
+        void (etcd ?? cluster)?.fail({ key });
+    vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    onTestFinished(() => void vi.restoreAllMocks());
+    const etcdOptions = { ...options, unhitFaults: 'fail' };
+    const test = { name: 'a test', body: inject('body'), etcdOptions, origin: new Error() };
+    const run = new TestRun(start, test as never);
+    onTestFinished(() => run.close());
+    await expect(run.execute([inject('hook') as never])).rejects.toThrow(
+      /hook.* was never hit.*body/s,
+    );
+  },
+);
+
+it("a fault on one member of a cluster is hit only by that member's calls", async () => {
+  await using cluster = await startCluster(3);
+  const [first, middle, last] = cluster.names.map((name) => cluster.member(name)) as [
+    Etcd,
+    Etcd,
+    Etcd,
+  ];
+  const fault = middle.fail({ method: 'put', code: 'INTERNAL' });
+  for (const member of [first, last]) await member.client.put('a', '');
+  expect([fault.hits, cluster.callLog().unhitFaults.length]).toEqual([0, 1]);
+  expect([first, middle, last, cluster].map((one) => one.calls({ method: 'put' }).length)).toEqual([
+    1, 0, 1, 2,
+  ]);
+  await expect(middle.client.put('a', '')).rejects.toThrow('made to fail');
+  expect(cluster.callLog().unhitFaults).toEqual([]);
+});
+
+it.each([
+  [{ key: 'a/1' }, [true, false, false, true]],
+  [{ key: 'a/' }, [false, false, false, true]],
+  [{ prefix: 'a/' }, [true, true, false, true]],
+  [{ key: 'b' }, [false, true, true, false]],
+  [{ key: 'a0' }, [false, false, false, false]],
+])(
+  'the filter %j matches any key of a call, and a range that contains it',
+  async (filter, expected) => {
+    await using etcd = await startEtcd();
+    await etcd.client.put('a/1', '');
+    await etcd.client
+      .txn()
+      .do(...['0', 'a/2', 'b', 'c'].map((key) => op.put(key, '')))
+      .commit();
+    await etcd.client.put('b', '');
+    await etcd.client.count({ prefix: 'a/' });
+    const matched = etcd.calls(filter).map(({ id }) => id);
+    expect(etcd.calls().map(({ id }) => matched.includes(id))).toEqual(expected);
+  },
+);
+
+it('calls refuses to count what the log has dropped, and leaves out the call that after names', async () => {
+  await using etcd = await startEtcd({ callLogSize: 3 });
+  for (const key of 'abcde') await etcd.client.put(key, '');
+  const second = etcd.callLog().lastId - 3;
+  expect(() => etcd.calls()).toThrow('has dropped');
+  expect(() => etcd.calls({ after: second - 1 })).toThrow('has dropped');
+  expect([second, second + 1].map((after) => etcd.calls({ after }).length)).toEqual([3, 2]);
+});
+
+it('waitForCall counts a held call once, when it ends, and adds later calls to earlier ones', async () => {
+  await using etcd = await startEtcd();
+  await etcd.client.put('earlier', '');
+  const hold = etcd.hold({ key: 'held' });
+  const waits = [2, 3].map((count) => etcd.waitForCall({ method: 'put', count }));
+  const held = etcd.client.put('held', '');
+  await hold.reached();
+  await etcd.client.put('later', '');
+  hold.release();
+  await held;
+  const ids = ['later', 'held'].map((key) => etcd.calls({ key })[0]?.id);
+  expect((await Promise.all(waits)).map(({ id }) => id)).toEqual(ids);
+});
+
+it('a hold takes only times calls, and reached returns the one that count names', async () => {
+  await using etcd = await startEtcd();
+  const hold = etcd.hold({ method: 'put', times: 3 });
+  const puts: Promise<unknown>[] = [];
+  for (const key of 'abc') {
+    puts.push(etcd.client.put(key, ''));
+    await hold.reached({ count: puts.length });
+  }
+  await etcd.client.put('beyond', '');
+  expect((await hold.reached({ count: 2 })).id).toBe(etcd.calls({ key: 'b' })[0]?.id);
+  expect(await etcd.dump()).toEqual({ beyond: '' });
+  hold.release();
+  await Promise.all(puts);
+});
+
+it.each([
+  [99, 0],
+  [100, 1],
+])(
+  'a fault with times %d hits %d of the requests that a client sends by itself',
+  async (times, hits) => {
+    await using etcd = await startEtcd();
+    const fault = etcd.fail({ method: 'range', times, code: 'INTERNAL' });
+    // The client marks its own requests with this internal option.
+    await etcd.client.get('a', { isBackground: true } as never).catch(() => {});
+    expect([etcd.calls({ isBackground: true }).length, fault.hits]).toEqual([1, hits]);
+  },
+);
+
+it('advance expires exactly the leases whose TTL has passed, counted from their own grant', async () => {
+  await using etcd = await startEtcd({ time: 'manual' });
+  await etcd.advance('7s');
+  for (const ttl of [20, 10, 30]) {
+    const { id } = await etcd.client.rpc.leaseGrant({ ttl });
+    await etcd.client.put(`${ttl}`, '', { lease: id });
+  }
+  const keysAfter = (duration: string) =>
+    etcd.advance(duration).then(async () => Object.keys(await etcd.dump()));
+  expect([await keysAfter('9s'), await keysAfter('2s'), await keysAfter('10s')]).toEqual([
+    ['10', '20', '30'],
+    ['20', '30'],
+    ['30'],
+  ]);
+});
+
+it('expireLeases expires every lease that has a matching key, however many there are', async () => {
+  await using etcd = await startEtcd();
+  const grant = async (...keys: string[]) => {
+    const { id } = await etcd.client.rpc.leaseGrant({ ttl: 60 });
+    await etcd.client
+      .txn()
+      .do(...keys.map((key) => op.put(key, '', { lease: id })))
+      .commit();
+  };
+  await Promise.all([
+    grant('other'),
+    ...Array.from({ length: 101 }, (_, i) => grant(`a${i}`, `job/${i}`, `z${i}`)),
+  ]);
+  expect(await etcd.expireLeases({ prefix: 'job/' })).toHaveLength(101);
+  expect(await etcd.dump()).toEqual({ other: '' });
+});
+
+it('the control API reports every fault without a hit when a store closes, even at its limit of faults', async () => {
+  await using control = await startControl({ faultsMax: 4 });
+  const { post, close } = controlCaller(control);
+  const [other, store] = [await post('/stores'), await post('/stores')];
+  const fail = (at: { path: string }, key: string) =>
+    post(`${at.path}/fail`, { method: 'put', key, times: 2 });
+  await fail(other, 'elsewhere');
+  const cleared = await fail(store, 'cleared');
+  await post(`${cleared.path}/clear`);
+  const ofLink = await fail(await post(`${store.path}/link`), 'link');
+  const hold = await post(`${store.path}/hold`, { method: 'txn' });
+  for (const key of ['spent', 'hit']) {
+    await fail(store, key);
+    for (let left = key === 'spent' ? 2 : 1; left > 0; left--) await gatewayPut(store, key);
+  }
+  const { unhitFaults } = await close(store.path);
+  expect(unhitFaults.map(({ path }) => path)).toEqual([cleared.path, ofLink.path, hold.path]);
+});
+
+it.runIf(process.platform !== 'win32').each([
+  [
+    'its arguments and members',
+    'test "$*" = "-- --members 2" && exit $(echo "$ETCD_ENDPOINTS" | tr , "\\n" | wc -l)',
+    3,
+  ],
+  ['the signal that killed it', 'kill -9 $$', 137],
+])("etcd-node run exits with the program's code, which shows %s", (_, script, code) => {
+  const program = ['sh', '-c', script, 'sh', '--', '--members', '2'];
+  const words = ['dist/etcd.js', 'run', '--members', code === 3 ? '3' : '1', '--', ...program];
+  expect(spawnSync(process.execPath, words, { timeout: 60_000 }).status).toBe(code);
 });

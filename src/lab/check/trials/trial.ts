@@ -312,7 +312,12 @@ export function whoCannotWrite(
 }
 
 /** Returns whether writes succeed while the failure lasts. */
-async function watch(session: Session, { course }: Failure, leader: string, settings: Effective) {
+export async function watch(
+  session: Session,
+  { course }: Pick<Failure, 'course'>,
+  leader: string,
+  settings: Effective,
+): Promise<boolean> {
   const { lab } = session;
   const ttlMs = settings.ttl * 1000;
   const loopMs = settings.loop_wait * 1000;

@@ -1,0 +1,251 @@
+/**
+ * The exit codes of `lab patroni run` and `check`. The commands are real, but their labs replay
+ * made-up records on a clock that passes only when the command waits.
+ */
+
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setImmediate, setTimeout } from 'node:timers/promises';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { checkCommand } from '../../src/lab/check/command.ts';
+import type { Observation } from '../../src/lab/check/trials/findings.ts';
+import { Strain } from '../../src/lab/check/trials/strain.ts';
+import { watch } from '../../src/lab/check/trials/trial.ts';
+import type { LabRecord } from '../../src/lab/observe/record.ts';
+import { verdictOf } from '../../src/lab/observe/verdict.ts';
+import { runCommand as scenarioCommand } from '../../src/lab/scenario/command.ts';
+import type { Session } from '../../src/lab/session.ts';
+import { runCommand } from '../support/command.ts';
+import {
+  FAILOVER,
+  finalOf,
+  type Phase,
+  recordOf,
+  SETTINGS,
+  STEADY,
+  trialOf,
+} from '../support/lab-result.ts';
+
+const lab = vi.hoisted(() => ({ nowMs: 0, session: {}, runTrial: vi.fn(), settings: {} }));
+vi.mock('node:timers/promises', async (original) => ({
+  ...(await original<object>()),
+  setTimeout: async (ms: number) => {
+    lab.nowMs += ms;
+  },
+}));
+vi.mock('../../src/lab/scenario/temporary.ts', () => ({
+  withLab: (_options: unknown, _around: unknown, work: (session: unknown) => Promise<void>) =>
+    work(lab.session),
+}));
+vi.mock('../../src/lab/observe/settings.ts', async (original) => ({
+  ...(await original<object>()),
+  readEffective: async () => lab.settings,
+}));
+vi.mock('../../src/lab/check/trials/trial.ts', async (original) => ({
+  ...(await original<object>()),
+  runTrial: lab.runTrial,
+}));
+
+beforeEach(() => {
+  Object.assign(lab, { nowMs: 0, settings: SETTINGS });
+  vi.spyOn(performance, 'now').mockImplementation(() => lab.nowMs);
+});
+afterEach(() => void vi.restoreAllMocks());
+
+/** A lab that has seen as much of `phases` as time has passed. A fault needs watching until `watchedMs`. */
+function replay(phases: readonly Phase[], watchedMs = 0): Session {
+  const whole = recordOf(phases);
+  const recordNow = (): LabRecord => ({
+    ...whole,
+    roles: whole.roles.filter(({ atMs }) => atMs <= lab.nowMs).sort((a, b) => a.atMs - b.atMs),
+    writes: whole.writes.filter(({ endMs }) => Number(endMs) <= lab.nowMs),
+  });
+  let hasFault = false;
+  const end = new AbortController();
+  lab.session = {
+    lab: { nodes: whole.nodes, end },
+    signal: end.signal,
+    changes: [],
+    versions: { patroni: '4', postgres: '15', etcd: 'etcd-node' },
+    get record() {
+      return recordNow();
+    },
+    now: () => lab.nowMs,
+    follow: () => () => {},
+    unwatchedMs: () => (hasFault ? Math.max(0, watchedMs - lab.nowMs) : 0),
+    async perform() {
+      hasFault = true;
+      return { ended: Promise.resolve() };
+    },
+    async verdict() {
+      const record = recordNow();
+      return verdictOf(record, [0, lab.nowMs], finalOf(record, record.writes.at(-1)?.node ?? ''));
+    },
+  };
+  return lab.session as Session;
+}
+
+/** Runs the command on a file, and returns its exit code, result and JUnit report. */
+async function command(name: 'run' | 'check', file: object, ...flags: string[]) {
+  const out = mkdtempSync(join(tmpdir(), 'verdicts-'));
+  writeFileSync(join(out, 'given.yml'), JSON.stringify(file));
+  const program = { use: 'patroni', short: '', commands: [scenarioCommand, checkCommand] };
+  const { code } = await runCommand(program, [
+    name,
+    join(out, 'given.yml'),
+    `--out=${out}`,
+    ...flags,
+  ]);
+  const read = (type: string) =>
+    readFileSync(join(out, `given${name === 'run' ? '' : '-check'}.${type}`), 'utf8');
+  return { code, result: JSON.parse(read('json')), junit: read('xml') };
+}
+
+describe('lab patroni run', () => {
+  // The first step begins after 1.3 s, the primary fails at 10 s, and the next one writes at 20 s.
+  const KILL = ['wait 8700ms', 'kill pg1'];
+
+  it.each([
+    [['until new-leader within 10200ms', 'until healthy within 10200ms'], 0],
+    [['until new-leader within 9800ms', 'until healthy'], 1],
+    [['until new-leader', 'until healthy within 9700ms'], 1],
+    [
+      ['wait 5s', 'until new-leader within 5200ms', 'until no-leader within 1s', 'until healthy'],
+      1,
+    ],
+  ])('counts each within from its own step, so %j exits with %d', async (steps, code) => {
+    replay(FAILOVER);
+    const scenario = { steps: [...KILL, ...steps], expect: ['one-primary'] };
+    expect((await command('run', scenario)).code).toBe(code);
+  });
+
+  it.each([['until healthy'], ['wait 1s']])(
+    'watches a fault until it can have caused a failover, after "%s"',
+    async (step) => {
+      replay(FAILOVER, 35_000);
+      const scenario = { steps: ['kill pg2', step], expect: ['same-leader'] };
+      expect((await command('run', scenario)).code).toBe(1);
+    },
+  );
+
+  it.each([
+    [['one-primary', 'stall-at-most 11s', 'new-leader'], 0, 'failures="0" errors="0"'],
+    [['stall-at-most 1m', 'stall-at-most 10s', 'new-leader'], 1, 'failures="1" errors="0"'],
+    [['one-primary', 'no-lost-writes for libpq', 'new-leader'], 2, 'failures="0" errors="1"'],
+    [['no-lost-writes for libpq', 'same-leader', 'one-primary'], 1, 'failures="1" errors="1"'],
+  ])('with the expectations %j exits with %d', async (expectations, code, counts) => {
+    replay(FAILOVER);
+    const outcome = await command('run', { steps: ['wait 35s'], expect: expectations });
+    expect(outcome).toMatchObject({
+      code,
+      junit: expect.stringContaining(`<testsuites tests="3" ${counts}`),
+    });
+  });
+
+  it('exits with 2 if the lab fails after its expectations have held', async () => {
+    const session = replay(STEADY);
+    Object.assign(session, { follow: () => () => expect.fail('no cleanup') });
+    expect((await command('run', { steps: ['wait 5s'], expect: ['one-primary'] })).code).toBe(2);
+  });
+});
+
+describe('lab patroni check', () => {
+  const FILE = { scope: 'a', bootstrap: { dcs: { ttl: 30 } } };
+  const ONLY = ['switchover', 'partition', 'patroni-hang'];
+
+  /** Every failure takes 10.2 s of downtime. `given` describes the one that runs in the middle. */
+  function check(flags: string[], given: Partial<Observation> = {}) {
+    lab.runTrial.mockReset().mockImplementation(async (_session, { name }, demands) => {
+      const own = lab.runTrial.mock.calls.length === 2 ? given : {};
+      return { trial: trialOf(name, FAILOVER, { ...own, demands }), isFirstLeader: true };
+    });
+    return command(
+      'check',
+      FILE,
+      '--sandbox=false',
+      '--advice=false',
+      '--parallel=1',
+      `--only=${ONLY}`,
+      ...flags,
+    );
+  }
+
+  const CONDITIONAL = { skippedWal: true };
+  it.each<[string[], Partial<Observation>, number]>([
+    [[], {}, 0],
+    [[], { resumes: false }, 1],
+    [[], { strain: 'the machine was too busy' }, 2],
+    [['--run=false'], {}, 2],
+    [['--max-downtime=0s'], {}, 1],
+    [['--max-downtime=10199ms'], {}, 1],
+    [['--max-downtime=10200ms'], {}, 0],
+    [['--max-downtime=10200ms', '--fail-conditional'], {}, 1],
+    [['--max-downtime=1m1s', '--fail-conditional'], {}, 0],
+    [[], CONDITIONAL, 0],
+    [['--fail-conditional'], CONDITIONAL, 1],
+    [['--fail-conditional', '--accept=timing,wal,no-wals'], CONDITIONAL, 1],
+    [['--fail-conditional', '--accept=timing,no-wal,rebuild'], CONDITIONAL, 0],
+  ])('with %j and the result %j exits with %d', async (flags, given, code) => {
+    expect((await check(flags, given)).code).toBe(code);
+  });
+
+  it('runs each failure of --only once, and is conditional if one of them is', async () => {
+    const { result } = await check([], CONDITIONAL);
+    expect(lab.runTrial.mock.calls.map(([, { name }]) => name).sort()).toEqual(ONLY.toSorted());
+    expect(result).toMatchObject({ status: 'passed', isConditional: true });
+  });
+
+  it.each([
+    [[], 256],
+    [['--wal=0'], 0],
+    [['--wal=48MB'], 48],
+    [['--wal=2GB'], 2048],
+  ])('with %j demands %d MB of WAL of every failure', async (flags, megabytes) => {
+    await check(flags);
+    const demanded = lab.runTrial.mock.calls.map(([, , { walBytes }]) => walBytes / 2 ** 20);
+    expect(demanded).toEqual([megabytes, megabytes, megabytes]);
+  });
+});
+
+describe.each([
+  // The leader steps down after the longer of ttl and loop_wait plus twice retry_timeout.
+  [{ ttl: 6, loop_wait: 1, retry_timeout: 2 }, 9],
+  [{ ttl: 3, loop_wait: 1, retry_timeout: 4 }, 12],
+])('with %j, a check', (timing, demotion) => {
+  const resumes = (course: 'lasting' | 'brief' | 'failover', phases: readonly Phase[]) => {
+    lab.nowMs = 1000;
+    return watch(replay(phases), { course }, 'pg1', { ...SETTINGS, ...timing });
+  };
+
+  it('sees a primary that steps down late in a lasting failure', async () => {
+    expect(await resumes('lasting', [['pg1', 'primary', 0, 1 + demotion - 4]])).toBe(false);
+    expect(await resumes('lasting', [['pg1', 'primary', 0, 1 + demotion]])).toBe(true);
+  });
+
+  it('waits for writes for one more cycle and 15 s', async () => {
+    const returning = (after: number) =>
+      resumes('lasting', [['pg1', 'primary', 1 + demotion + 1 + after]]);
+    expect([await returning(14), await returning(16)]).toEqual([true, false]);
+  });
+});
+
+it.each([
+  [[900, 0, 900], 0, false],
+  [[700, 0, 700, 700, 0], 0, true],
+  [[1500, ...Array(50).fill(0), 1500], 0, false],
+  [[2000, ...Array(60).fill(0)], 0, true],
+  [[], 1000, false],
+  [[], 1001, true],
+])(
+  'the machine is too busy after 2 s of delays within 5 s, or a query of over 1 s: case %#',
+  async (delays, queryMs, isBusy) => {
+    using strain = new Strain();
+    for (const ms of delays) {
+      lab.nowMs += 100 + ms;
+      strain.problem();
+    }
+    await strain.time(setImmediate().then(() => setTimeout(queryMs)));
+    expect(strain.problem() !== null).toBe(isBusy);
+  },
+);
