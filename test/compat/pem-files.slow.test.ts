@@ -1,5 +1,5 @@
 // Seeded CA, certificate and key files, read by this project and by etcd's TLS code. We get some of
-// them in an encoding that docs/reference/files.md lists, which must not change what they hold. SEED chooses
+// them in an encoding that docs/operating/security.md lists, which must not change what they hold. SEED chooses
 // other files, and OPS is their number.
 import { execFile } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';

@@ -62,17 +62,28 @@ it('pages in the package link only to files in the package', () => {
   expect(shipped.filter(({ page, link }) => !isShipped(targetOf(page, link)))).toEqual([]);
 });
 
-it('the docs index lists every page, and no page needs a clone of the repository to run a program', () => {
-  const pages = filesUnder('docs').filter((path) =>
-    /^docs.(tutorials|testing|patroni|operating|reference).[\w-]+\.md$/.test(path),
-  );
+const PAGES = filesUnder('docs').filter((path) => path.endsWith('.md'));
+const INDEX = join('docs', 'README.md');
+/** The index leaves the API reference and the notes for maintainers to these lists. */
+const LISTS = [INDEX, join('docs', 'api', 'README.md'), join('docs', 'internals', 'README.md')];
+
+function unlisted(pages: readonly string[]): string[] {
   const listed = links
-    .filter(({ page }) => page === join('docs', 'README.md'))
+    .filter(({ page }) => LISTS.includes(page))
     .map(({ page, link }) => targetOf(page, link));
-  expect(pages.length).toBeGreaterThan(20);
-  expect(pages).toContain(join('docs', 'testing', 'calls.md'));
-  expect(pages.filter((page) => !listed.includes(page))).toEqual([]);
-  expect(pages.filter((page) => /^[ $]*node dist\//m.test(read(page)))).toEqual([]);
+  return pages.filter((page) => page !== INDEX && !listed.includes(page));
+}
+
+it('the index lists every page in every folder of the manual, and no other page lies beside it', () => {
+  expect(PAGES.filter((page) => dirname(page) === 'docs')).toEqual([INDEX]);
+  expect(PAGES).toContain(join('docs', 'decisions', '0004-layers.md'));
+  expect(unlisted(PAGES)).toEqual([]);
+  const added = PAGES.map((page) => join(dirname(page), 'new.md'));
+  expect(unlisted(added)).toEqual(added);
+});
+
+it('no page needs a clone of the repository to run a program', () => {
+  expect(PAGES.filter((page) => /^[ $]*node dist\//m.test(read(page)))).toEqual([]);
 });
 
 it('the README gives the two commands that CI runs', () => {

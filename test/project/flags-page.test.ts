@@ -1,19 +1,38 @@
-// docs/reference/flags.md is made here, from the table of settings that also makes `--help`. With `-u` this
-// test writes the page, without it says whether the page is up to date.
+// docs/reference/flags.md is made here, from the table of settings that also makes `--help`. With
+// `-u` this test writes the page, without it says whether the page is up to date.
 import { expect, it } from 'vitest';
-import { type FlagName, flagNames, inertFlags, specOf } from '../../src/config/flags.ts';
+import { flagsText } from '../../src/config/command-line.ts';
+import {
+  type FlagName,
+  flagGroups,
+  flagNames,
+  inertFlags,
+  specOf,
+} from '../../src/config/flags.ts';
 
 const HEAD = `# Server flags
 
-The server takes the flags of etcd 3.7. \`etcd-node --help\` lists them and the feature gates, with
-defaults and descriptions; this page has the additions and exceptions.
+This page lists every setting of the server, in the order of \`etcd-node --help\`. They are those of etcd 3.7, and
+[some extensions](#extensions-that-etcd-does-not-have). \`--version\` prints the version.
 
 Each flag is also an environment variable (\`ETCD_DATA_DIR\`), a camelCase option
-(\`startEtcd({ dataDir })\`) and a key in the [configuration file](files.md).
-With \`--config-file\`, flags and variables are ignored.
+(\`startEtcd({ dataDir })\`) and a key in the configuration file.
 
 Most flags of etcd 3.4 to 3.6 that 3.7 removed are translated or ignored, with a warning. Those
 that ask for v2 discovery or the v2 proxy [fail the start](compat.md#configuration).
+
+## Configuration file
+
+\`--config-file\` reads up to 1 MiB of YAML or JSON, in UTF-8 or UTF-16. With it, flags and variables are ignored.
+A key is the name of its flag, as in \`data-dir: /var/lib/etcd\`, unless the tables below give another. A dot in a key stands for a nested block:
+
+\`\`\`yaml
+client-transport-security:
+  cert-file: /etc/etcd/server.crt
+\`\`\`
+
+A text setting keeps its spelling, so \`name: 1.10\` is not read as the number 1.1. As in
+etcd, \`n\`, \`yes\`, \`on\` and \`off\` are booleans, so quote them in a name. Unknown and repeated settings log a warning.
 `;
 
 function table(title: string, head: readonly string[], rows: readonly string[][]): string {
@@ -23,39 +42,45 @@ function table(title: string, head: readonly string[], rows: readonly string[][]
 }
 
 const code = (text: unknown): string => (text === '' ? '' : `\`${text}\``);
-const flag = (name: FlagName): string => code(`--${name}`);
 
-it('docs/reference/flags.md matches the output of --help', async () => {
-  const flags = flagNames.filter(
-    (name) => !specOf(name).fileOnly && name !== 'version' && name !== 'config-file',
+function rowOf(name: FlagName): string[] {
+  const { kind, default: value, help, yaml = name } = specOf(name);
+  const sentences = [help];
+  if (inertFlags.has(name)) sentences.push('It has no effect in this server.');
+  if (yaml === null) sentences.push('A file cannot set it.');
+  else if (yaml !== name) sentences.push(`In a file, it is ${code(yaml)}.`);
+  return [code(`--${name}`), code(kind.show(value)), sentences.join(' ')];
+}
+
+function generatePage(): string {
+  const groups = flagGroups.map(({ title, names }) =>
+    table(title, ['flag', 'default', 'description'], names.map(rowOf)),
   );
-  const extensions = flags
-    .filter((name) => name.startsWith('ext-') || name === 'enable-v2')
-    .map((name) => {
-      const { kind, default: value, help } = specOf(name);
-      return [flag(name), code(kind.show(value)), help];
-    });
-  const blocks = new Map<string, string[]>();
-  for (const { yaml } of flags.map(specOf)) {
-    if (typeof yaml !== 'string') continue;
-    const at = yaml.lastIndexOf('.');
-    const block = yaml.slice(0, at);
-    blocks.set(block, [...(blocks.get(block) ?? []), code(yaml.slice(at + 1))]);
-  }
-  const keys = [...blocks].map(([block, names]) => [code(block), names.join(', ')]);
-  const keyless = flags.filter((name) => specOf(name).yaml === null).map(flag);
+  const gates = [...flagsText().matchAll(/(\w+)=true\|false \((\w+) - default=(\w+)\)/g)].map(
+    ([, name, stage = '', value]) => [code(name), code(value), stage.toLowerCase()],
+  );
   const fileOnly = flagNames
     .filter((name) => specOf(name).fileOnly)
     .map((name) => [code(specOf(name).yaml), specOf(name).help]);
-  const inert = [...inertFlags].sort().map(flag);
-  const page = [
+  const inert = [...inertFlags].sort().map((name) => code(`--${name}`));
+  return [
     HEAD,
-    table('Flags that etcd 3.7 does not have', ['flag', 'default', 'description'], extensions),
+    ...groups,
     `## Flags without effect\n\nThese only log a warning: ${inert.join(', ')}.\n`,
-    table('Blocks of the configuration file', ['block', 'keys'], keys),
-    'For example, `--peer-cert-allowed-cn` is `allowed-cn`, and `--discovery-user` is `username`.',
-    `These have no key: ${keyless.join(', ')}.\n`,
+    table('Feature gates', ['name in `--feature-gates`', 'default', 'stage'], gates),
     table('Keys without a flag', ['key', 'description'], fileOnly),
-  ];
-  await expect(page.join('\n')).toMatchFileSnapshot('../../docs/reference/flags.md');
+  ].join('\n');
+}
+
+it('the flags page is up to date', async () => {
+  await expect(generatePage()).toMatchFileSnapshot('../../docs/reference/flags.md');
+});
+
+it('the flags page names every setting, and the feature gates', () => {
+  const page = generatePage();
+  const names = flagNames.map((name) => (specOf(name).fileOnly ? specOf(name).yaml : `--${name}`));
+  expect(names).toContain('--data-dir');
+  expect([...names, 'InitialCorruptCheck'].filter((name) => !page.includes(code(name)))).toEqual(
+    [],
+  );
 });
