@@ -97,6 +97,8 @@ export function publishedFiles(): Record<string, string> {
   const directory = join(ROOT, 'bench/results');
   const main = readResults(join(directory, 'node26.json'));
   const npm = readResults(join(directory, 'npm.json'));
+  // The manual describes today's product, so earlier releases are only on the page of tables.
+  const fleets = readTrials(directory).filter(({ side }) => !side.startsWith('etcd-node '));
   const updated = (path: string, table: string) => ({
     [path]: withTable(readFileSync(join(ROOT, path), 'utf8'), table),
   });
@@ -105,7 +107,7 @@ export function publishedFiles(): Record<string, string> {
     'bench/results/ratios.svg': chartOf(main),
     ...updated('README.md', comparisonTable(main)),
     ...updated('docs/operating/sizing.md', memoryTable(main, npm)),
-    ...updated('docs/patroni/cluster.md', summaryTable(readTrials(directory))),
+    ...updated('docs/patroni/cluster.md', summaryTable(fleets)),
   };
 }
 
