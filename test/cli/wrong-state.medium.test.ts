@@ -84,6 +84,25 @@ describe('etcdctl', () => {
     expect(await hintsOf(etcdctl, `${line} ${flags}`)).toContain(hint);
   });
 
+  it.each([
+    ['member remove s1', 'bad member ID arg (CAUSE), expecting ID in Hex'],
+    ['member promote s1', 'bad member ID arg (CAUSE), expecting ID in Hex'],
+    ['member update s1 --peer-urls=http://a:1', 'bad member ID arg (CAUSE), expecting ID in Hex'],
+    ['move-leader s1', 'CAUSE'],
+  ])("%s says how to find the ID, and keeps etcd's error and exit code", async (line, error) => {
+    expect(await runCommand(etcdctl, wordsOf(line))).toMatchObject({
+      code: 128,
+      stderr:
+        'Hint: Give an ID from the first column of "etcdctl member list".\n' +
+        `Error: ${error.replace('CAUSE', 'strconv.ParseUint: parsing "s1": invalid syntax')}\n`,
+    });
+  });
+
+  it.each(['lease revoke s1', 'compaction s1', 'put a b --lease=s1'])(
+    '%s gives no hint about members',
+    async (line) => expect(await hintsOf(etcdctl, line)).toBe(''),
+  );
+
   it('explains why a member cannot be added while another is down', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const leader = await cluster.leader();

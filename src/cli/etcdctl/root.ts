@@ -23,7 +23,8 @@ export const root: Program = {
       'Add the leader to --endpoints. "etcdctl endpoint status --cluster" shows which it is.',
     ],
     [
-      /^etcdserver: member not found$/,
+      // Only move-leader prints the bare error of ParseUint.
+      /^(etcdserver: member not found$|bad member ID arg |strconv\.ParseUint: )/,
       'Give an ID from the first column of "etcdctl member list".',
     ],
     [/^could not open .*\.part .*no such file or directory/, 'Create the directory first.'],
