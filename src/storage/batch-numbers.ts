@@ -13,7 +13,7 @@ import { crc32c } from '../base/bytes.ts';
 import { corrupt } from './errors.ts';
 import { FILE_MODE } from './files.ts';
 import { type Logs, type Manifest, readLogs } from './leveldb-format/directory.ts';
-import { newestEntries, type Run } from './leveldb-format/tables.ts';
+import { newestEntries, type Run } from './leveldb-format/merge.ts';
 import { Keys, latin1 } from './record.ts';
 
 export const LAST_BATCH_FILE = 'LAST-BATCH';

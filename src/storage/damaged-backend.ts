@@ -7,9 +7,10 @@ import { compareWith, type Digest, type Digests, type KeyRange, shareOfRecord } 
 import { nullIfCorrupt } from './errors.ts';
 import { generationPath, readGeneration } from './format.ts';
 import { readLogs, readManifest } from './leveldb-format/directory.ts';
+import type { EntryRange } from './leveldb-format/entries.ts';
 import { loggedEntries } from './leveldb-format/log.ts';
+import { mergeNewest, type Run } from './leveldb-format/merge.ts';
 import { remainsOf } from './leveldb-format/remains.ts';
-import { type EntryRange, mergeNewest, type Run } from './leveldb-format/tables.ts';
 import { parseMetadata, type StoredRecord } from './metadata.ts';
 import { isIntact, Keys, latin1, type Pointer, payloadOf, pointerOf, storedKey } from './record.ts';
 import { SequentialReader } from './value-reader.ts';

@@ -39,7 +39,7 @@ import { corrupt, engineError, isMissing } from './errors.ts';
 import { hasSpace, syncDirectory } from './files.ts';
 import { logPaths, readManifest, verifyTables } from './leveldb-format/directory.ts';
 import { parseLog } from './leveldb-format/log.ts';
-import { type Run, runsOf } from './leveldb-format/tables.ts';
+import { type Run, runsOf } from './leveldb-format/merge.ts';
 import { Keys, latin1 } from './record.ts';
 
 type Binding = ClassicLevel<Buffer, Buffer>;

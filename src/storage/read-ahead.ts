@@ -14,16 +14,10 @@ import { join } from 'node:path';
 import { copyBytes, crc32c } from '../base/bytes.ts';
 import { withinMemory } from '../base/memory-limit.ts';
 import { isCorrupt, readError } from './errors.ts';
+import { BlockIndex, Decoder } from './leveldb-format/blocks.ts';
+import type { Entries } from './leveldb-format/entries.ts';
 import { type BoundedTable, LiveTables } from './leveldb-format/live-tables.ts';
-import {
-  BlockIndex,
-  Decoder,
-  type Entries,
-  FOOTER_BYTES,
-  parseFooter,
-  type TableFile,
-  tableName,
-} from './leveldb-format/tables.ts';
+import { FOOTER_BYTES, parseFooter, type TableFile, tableName } from './leveldb-format/tables.ts';
 import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.ts';
 
 /** Read-ahead starts after this many ascending reads of nearby rows. */

@@ -14,6 +14,7 @@
  */
 
 import { assert } from '../base/assert.ts';
+import { bisect } from '../base/bisect.ts';
 import {
   buckets,
   decodeTotals,
@@ -37,7 +38,6 @@ import type {
 import type { RowKey } from '../base/types.ts';
 import { partOf, WriteSums } from '../base/write-sums.ts';
 import { contentOfValue } from './digests.ts';
-import { bisect } from './leveldb-format/tables.ts';
 import { storedKey } from './record.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
 import { checksumOnce } from './value-reader.ts';

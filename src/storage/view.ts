@@ -5,6 +5,7 @@
  * it ends, so a hash, a backup or a snapshot for a peer is never completed from wrong rows.
  */
 
+import { bisect } from '../base/bisect.ts';
 import { crc32c, crc32cMoving } from '../base/bytes.ts';
 import { reusing } from '../base/copy-pool.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
@@ -13,14 +14,10 @@ import type { RowKey } from '../base/types.ts';
 import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
 import { corrupt, EngineError, isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
+import type { Entries } from './leveldb-format/entries.ts';
 import { loggedEntries } from './leveldb-format/log.ts';
-import {
-  bisect,
-  type Entries,
-  newestEntries,
-  type Run,
-  verifyTable,
-} from './leveldb-format/tables.ts';
+import { newestEntries, type Run } from './leveldb-format/merge.ts';
+import { verifyTable } from './leveldb-format/tables.ts';
 import type { Metadata } from './metadata.ts';
 import {
   isDisposable,

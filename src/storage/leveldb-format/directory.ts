@@ -7,8 +7,10 @@ import { join } from 'node:path';
 import { systemDisk } from '../../platform/disk.ts';
 import { corrupt, type EngineError } from '../errors.ts';
 import { readRequired } from '../files.ts';
+import { Varints } from './encoding.ts';
 import { type LogRecord, parseLog } from './log.ts';
-import { type Run, type TableFile, tableName, Varints, verifyTable } from './tables.ts';
+import type { Run } from './merge.ts';
+import { type TableFile, tableName, verifyTable } from './tables.ts';
 
 /** Fields of a MANIFEST record (db/version_edit.cc). */
 export const Tag = {

@@ -4,7 +4,9 @@
  */
 
 import { yieldToLoop } from '../../platform/clock.ts';
-import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './tables.ts';
+import { maskedSum, Varints } from './encoding.ts';
+import { Entries, type EntryRange } from './entries.ts';
+import { memoryOf } from './memory.ts';
 
 export const LOG_BLOCK_BYTES: number = 32 * 1024;
 /** Size of a fragment's header: checksum, length and type. */

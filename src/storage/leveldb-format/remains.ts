@@ -7,16 +7,11 @@
 import { crc32c } from '../../base/bytes.ts';
 import { isCorrupt, readError } from '../errors.ts';
 import { isIntact } from '../record.ts';
-import {
-  Decoder,
-  type Entries,
-  type EntryRange,
-  maskedSum,
-  type Run,
-  Table,
-  TRAILER_BYTES,
-  Varints,
-} from './tables.ts';
+import { Decoder, TRAILER_BYTES } from './blocks.ts';
+import { maskedSum, Varints } from './encoding.ts';
+import type { Entries, EntryRange } from './entries.ts';
+import type { Run } from './merge.ts';
+import { Table } from './tables.ts';
 
 /** Snappy's maximum expansion: a 3-byte copy element produces at most 64 bytes. */
 const EXPANSION_MAX = 22;

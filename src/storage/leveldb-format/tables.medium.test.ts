@@ -7,7 +7,7 @@ import type { EngineSnapshot, Row, RowWrite } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 import { seededRandom } from '../../platform/random.ts';
 import { LevelEngine } from '../level-engine.ts';
-import { newestEntries } from './tables.ts';
+import { newestEntries } from './merge.ts';
 
 const ALL = { from: '' as RowKey, to: '\xff\xff' as RowKey };
 

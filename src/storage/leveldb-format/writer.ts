@@ -2,7 +2,7 @@
  * Writes a LevelDB database directly from sorted rows. LevelDB would write each row to a log, to a
  * table, and again in compactions; here each is written once.
  *
- * The output is non-overlapping tables in one level, as `tables.ts` reads them, and a
+ * The output is non-overlapping tables in one level, as `merge.ts` reads them, and a
  * MANIFEST (LevelDB's doc/table_format.md, doc/log_format.md, db/version_edit.cc).
  *
  * Invariant: CURRENT, which makes the directory a database, is written after all other files have
@@ -15,9 +15,11 @@ import { copyBytes } from '../../base/bytes.ts';
 import { limits } from '../../base/limits.ts';
 import type { PackedRows } from '../../base/packed-rows.ts';
 import { createFile } from '../files.ts';
+import { TRAILER_BYTES } from './blocks.ts';
 import { Tag } from './directory.ts';
+import { maskedSum } from './encoding.ts';
 import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './log.ts';
-import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './tables.ts';
+import { FOOTER_BYTES, MAGIC } from './tables.ts';
 
 /** Target size of a block. Reading one row costs reading its whole block. */
 const BLOCK_BYTES = 8 * 1024;

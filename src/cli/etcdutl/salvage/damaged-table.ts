@@ -4,15 +4,10 @@
  */
 
 import { crc32c } from '../../../base/bytes.ts';
+import { BlockIndex, Decoder, TRAILER_BYTES } from '../../../storage/leveldb-format/blocks.ts';
+import { maskedSum } from '../../../storage/leveldb-format/encoding.ts';
 import { storedSum, undoBitFlip } from '../../../storage/leveldb-format/remains.ts';
-import {
-  BlockIndex,
-  Decoder,
-  FOOTER_BYTES,
-  maskedSum,
-  parseFooter,
-  TRAILER_BYTES,
-} from '../../../storage/leveldb-format/tables.ts';
+import { FOOTER_BYTES, parseFooter } from '../../../storage/leveldb-format/tables.ts';
 import { isIntact, Keys, latin1 } from '../../../storage/record.ts';
 
 /** An inclusive range of latin1 keys. */

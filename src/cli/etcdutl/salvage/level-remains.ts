@@ -5,12 +5,11 @@ import { join } from 'node:path';
 import { numberOfBatch } from '../../../storage/batch-numbers.ts';
 import { nullIfCorrupt } from '../../../storage/errors.ts';
 import { logPaths, readManifest } from '../../../storage/leveldb-format/directory.ts';
+import type { Entries } from '../../../storage/leveldb-format/entries.ts';
 import { loggedEntries, parseLog, sequencesOf } from '../../../storage/leveldb-format/log.ts';
+import { newestEntries, type Run } from '../../../storage/leveldb-format/merge.ts';
 import {
-  type Entries,
   FOOTER_BYTES,
-  newestEntries,
-  type Run,
   type TableFile,
   tableName,
   verifyTable,
