@@ -37,10 +37,10 @@ on_current_patroni() {
 }
 
 # own_tests SUITE [ARGUMENT...]: runs this stage's files of the long suite, or its tests of another
-# suite that are tagged ci-long.
+# suite that are tagged ci-long. It leaves out those of the benchmarks, which need other settings.
 own_tests() {
   local file files=()
-  for file in $(git ls-files -co --exclude-standard "*.$1.test.ts"); do
+  for file in $(git ls-files -co --exclude-standard "*.$1.test.ts" ':!bench/*.long.test.ts'); do
     subject_of "$file"
     [ "$SUBJECT" = "$STAGE" ] || continue
     if [ "$1" = long ] || grep -qF ci-long "$file"; then files+=("$file"); fi
@@ -183,7 +183,7 @@ stage_package() {
 
 stage_project() {
   step actionlint .github/workflows/*.yml
-  step own_tests long --exclude 'bench/**'
+  step own_tests long
   # .ci/run runs the unit suite only on the oldest Node.
   step suite unit
   step newest_node

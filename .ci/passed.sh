@@ -6,6 +6,8 @@
 # shellcheck source=.ci/subjects.sh
 . .ci/subjects.sh
 PASSED=
+# The names of records that a commit carries, one on each line.
+SAVED=.ci/passed.txt
 
 is_clean() {
   local changes
@@ -50,12 +52,30 @@ build_digest() {
 # This stage changes the machine and checks nothing, so every run repeats it.
 is_installer() { [ "$1" = tools ]; }
 
+# A local record overrides a saved one. An empty record is that of a run which has not passed.
 has_passed() {
-  [ -n "$PASSED" ] && [ -s "$(record_of "$1")" ] || return
-  [ "$1" != build ] || [ "$(<"$(record_of build)")" = "$(build_digest)" ]
+  local record
+  [ -n "$PASSED" ] && record=$(record_of "$1") || return
+  if [ "$1" = build ]; then
+    [ -s "$record" ] && [ "$(<"$record")" = "$(build_digest)" ]
+  elif [ -e "$record" ]; then
+    [ -s "$record" ]
+  else
+    grep -qxF "${record##*/}" <(git show "$COMMIT:$SAVED" 2>/dev/null)
+  fi
 }
 
-forget() { [ -z "$PASSED" ] || rm -f "$(record_of "$1")"; }
+forget() { [ -z "$PASSED" ] || : >"$(record_of "$1")"; }
+
+# save_records STAGE...: leaves out the build, whose record describes this clone's dist.
+save_records() {
+  local stage
+  [ -n "$PASSED" ] || return
+  for stage in "$@"; do
+    if [ "$stage" != build ] && has_passed "$stage"; then basename "$(record_of "$stage")"; fi
+  done >"$SAVED"
+  echo "Commit $SAVED, which lists $(wc -l <"$SAVED") passed stages."
+}
 
 # is_unchanged STAGE MARKER: the stage has seen only COMMIT since the file MARKER was made. The
 # times reveal an edit that was undone.

@@ -99,12 +99,13 @@ summarize() {
   echo 'all stages passed'
 }
 
-# run_phases [--owed | STAGE...]
+# run_phases [--owed | --save | STAGE...]
 run_phases() {
   local name lanes lane
   if [ -n "$REMEMBER" ]; then
     open_records || return
     [ "$*" != --owed ] || { report_owed; return; }
+    [ "$*" != --save ] || { save_records $(WANTED='' selected "${PHASES[*]}"); return; }
   fi
   for name in "$@"; do
     [ -z "$(WANTED=$name selected "${PHASES[*]}")" ] || continue

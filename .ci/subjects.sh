@@ -31,11 +31,11 @@ subject_of() {
 # compares the list with what the tests import and read.
 affects() {
   case $2 in
-    # Only the tests of .ci/run judge these.
+    # Only the tests of .ci/run judge these, also as part of the packages.
     README.md | CHANGELOG.md | CONTRIBUTING.md | ARCHITECTURE.md | *.medium.test.ts) false ;;
     docs/internals/ci.md | docs/internals/changes.md) false ;;
-    # This only orders the stages.
-    .ci/long) false ;;
+    # These only order the stages, and list their results.
+    .ci/long | .ci/passed.txt) false ;;
     .github/* | docs/decisions/* | bench/README.md | bench/results/*) [ "$1" = project ] ;;
     test/compat/README.md) [ "$1" = etcd-e2e ] ;;
     docs/*.md) [[ $1 =~ ^(cluster|simulation|kit|lab-check|package|install|project)$ ]] ;;
@@ -43,6 +43,9 @@ affects() {
     bench/*) [[ $1 =~ ^(speed|project)$ ]] ;;
     *.*.test.ts) subject_of "$2" && [ "$1" = "$SUBJECT" ] ;;
     *.test.ts) [ "$1" = project ] ;;
+    # Only the command `lab` loads these, and the stages in the pattern never run it. `speed` depends
+    # on how the bundle is split, and `storage` searches all sources for syncs.
+    src/lab/*) [[ ! $1 =~ ^(cluster|simulation|power-cuts|clients|leaks|beside-etcd|etcd-e2e|kit)$ ]] ;;
     # The support files of these directories serve few stages. Every suite loads the table's reporter.
     test/server/scale/table.ts) true ;;
     test/server/scale/*) [ "$1" = scale ] ;;

@@ -38,6 +38,7 @@ const sh = (script: string) => execFileSync('bash', ['-ec', script], { cwd, env:
 beforeEach(async () => {
   cwd = await scratch(onTestFinished);
   cpSync(join(import.meta.dirname, '../../.ci'), join(cwd, '.ci'), { recursive: true });
+  rmSync(join(cwd, '.ci/passed.txt'), { force: true });
   for (const name of ['node_modules', 'out', 'test']) mkdirSync(join(cwd, name));
   for (const [path, text] of Object.entries(FILES)) writeFileSync(join(cwd, path), text);
   sh(`git init -qb main && ${COMMIT}`);
@@ -80,6 +81,7 @@ it.each([
   ['docs/a.md', ['kit']],
   ['test/kit/helper.ts', ['build', 'leaks', 'kit']],
   ['src/a.ts', ['build', 'leaks', 'kit']],
+  ['src/lab/a.ts', ['build']],
 ])(
   'after a change to %s, the CI runner reruns only the stages that depend on it: %j',
   async (path, ran) => {
@@ -89,6 +91,36 @@ it.each([
     expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
   },
 );
+
+/** Leaves what a new clone has. */
+const FORGET_ALL = 'rm -r .git/ci dist';
+
+it('a commit carries the saved passes to a new clone, until a file changes', async () => {
+  await run([], { B: 'exit 1' });
+  expect(await run(['--save'])).toMatchObject({ code: 0, ran: [] });
+  sh(`${COMMIT} && ${FORGET_ALL}`);
+  expect(await run(['--owed'])).toMatchObject({ code: 1, owed: 'build b:1/2' });
+  expect(await run()).toMatchObject({ code: 0, ran: ['build', 'b'], owed: 'nothing' });
+  sh(`echo second >source && ${COMMIT} && ${FORGET_ALL}`);
+  expect(await run()).toMatchObject({ code: 0, ran: ALL });
+});
+
+it('a later failure overrides a saved pass, and the next save drops it', async () => {
+  await run();
+  await run(['--save']);
+  sh(COMMIT);
+  expect(await run(['b'], { AGAIN: '1', B: 'exit 1' })).toMatchObject({ code: 1, owed: 'b:1/2' });
+  await run(['--save']);
+  sh(`${COMMIT} && ${FORGET_ALL}`);
+  expect(await run(['--owed'])).toMatchObject({ code: 1, owed: 'build b:1/2' });
+});
+
+it('the CI runner saves no passes of a tree with uncommitted changes', async () => {
+  await run();
+  sh('echo second >source');
+  expect(await run(['--save'])).toMatchObject({ code: 1 });
+  expect(existsSync(join(cwd, '.ci/passed.txt'))).toBe(false);
+});
 
 it.each([
   ['step true; together true true', 0],

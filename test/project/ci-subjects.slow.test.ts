@@ -22,7 +22,9 @@ const TESTS = FILES.filter(
 /** The test files that a stage gives to Vitest, which is replaced here, as are all other programs. */
 function testsOf(stage: string): string[] {
   const script = `STAGE=$1
-    suite() { if [ $# = 1 ]; then git ls-files "*.$1.test.ts"; else printf '%s\\n' "$@"; fi; }
+    suite() {
+      if [[ $# = 1 || $2 = */ ]]; then git ls-files "$2*.$1.test.ts"; else printf '%s\\n' "$@"; fi
+    }
     cluster_suite() { suite cluster; }
     step() { [[ ! $* =~ own_tests|suite ]] || "$@"; }
     together() { for line; do step eval "$line"; done; }
@@ -72,10 +74,38 @@ it('every long test belongs to at least one CI stage', () => {
   expect(TESTS.filter((test) => !run.includes(test))).toEqual([]);
 });
 
+it('the stage `project` runs each of its test files once', () => {
+  const run = testsOf('project');
+  expect(run).toContain('bench/faults.long.test.ts');
+  expect(run).toEqual([...new Set(run)]);
+});
+
 it.each(SUBJECTS)('CI reruns the stage %s after a change of a file that its tests use', (stage) => {
   expect(ignoredBy(stage, usedBy(testsOf(stage)))).toEqual([]);
 });
 
 it('the check of CI stage inputs detects a documentation page that tests read but a stage ignores', () => {
   expect(ignoredBy('leaks', usedBy(testsOf('simulation')))).toContain('docs/testing/simulation.md');
+});
+
+/** Matches the command `lab`, a path in its directory, and a search of all sources. */
+const USES_LAB = /['"` ]lab['"` ]|\blab\/|readdirSync\(SRC/;
+
+function labUsersOf(stage: string): string[] {
+  const code = usedBy(testsOf(stage)).filter((path) => !path.endsWith('.md'));
+  return code.filter((path) => USES_LAB.test(read(path)));
+}
+
+it('a change to the lab alone spares only stages whose tests do not use the lab', () => {
+  const spared = STAGES.filter((stage) => ignoredBy(stage, ['src/lab/patroni.ts']).length > 0);
+  expect(spared).toContain('cluster');
+  expect(spared).not.toContain('build');
+  expect(spared.flatMap(labUsersOf)).toEqual([]);
+  for (const stage of ['lab', 'package', 'storage']) expect(labUsersOf(stage)).not.toEqual([]);
+});
+
+it('only the command `lab` loads the sources of the lab', () => {
+  const sources = FILES.filter((path) => /^(src\/(?!lab\/)|packaging\/).*\.tsx?$/.test(path));
+  const imports = sources.flatMap((path) => read(path).match(/.*'[^']*\blab\/.*/g) ?? []);
+  expect(imports).toEqual([`  ['lab', async () => (await import('./lab/patroni.ts')).lab],`]);
 });
