@@ -28,7 +28,7 @@ use_shipped_settings() { export MALLOC_ARENA_MAX=1 NODE_OPTIONS=--max-semi-space
 # Makes the archive of the current build, unless it exists, and unpacks it into TEST_ARCHIVE.
 use_archive() {
   local digest
-  digest=$(find dist packaging scripts docs/patroni package-lock.json -type f -exec sha256sum {} + |
+  digest=$(find dist packaging scripts docs/patroni/scenarios package-lock.json -type f -exec sha256sum {} + |
     LC_ALL=C sort | sha256sum)
   export TEST_ARCHIVE=$PWD/node_modules/.cache/archive
   mkdir -p "$TEST_ARCHIVE"

@@ -15,6 +15,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { ARCHES, embeddedNode } from './embedded-node.mjs';
+import { stageManual } from './packaged-manual.mjs';
 import {
   dependencies,
   digest,
@@ -51,7 +52,7 @@ const PROGRAMS = ['etcd', 'etcdctl', 'etcdutl'];
 /** The build of the single executable runs the Node that it embeds. */
 const RUNS_NODE = process.platform === 'linux' && ARCHES.includes(process.arch);
 const ARCHIVE_NEEDS = `Linux on ${ARCHES.join(' or ')}, and another --node than host`;
-/** The files of an archive that are pages of the manual, by their names in etcd's archive. */
+/** Pages that an archive also has under these names, from etcd's archive and earlier releases. */
 const READMES = {
   'README.md': 'README.md',
   'README-etcdctl.md': 'docs/reference/etcdctl.md',
@@ -60,6 +61,12 @@ const READMES = {
   'Documentation/upgrading.md': 'docs/operating/upgrading.md',
   'Documentation/flags.md': 'docs/reference/flags.md',
   'Documentation/compat.md': 'docs/reference/compat.md',
+};
+/** The same for /usr/share/doc/etcd. A message of the installation names migrating.md. */
+const INSTALLED_PAGES = {
+  'compat.md': 'docs/reference/compat.md',
+  'migrating.md': 'docs/operating/migrating.md',
+  'upgrading.md': 'docs/operating/upgrading.md',
 };
 
 const { values: options } = parseArgs({
@@ -222,7 +229,7 @@ function buildArchive(executable, arch, work, out) {
   const name = `etcd-v${etcdVersion()}-linux-${DEB_ARCH[arch]}`;
   const root = join(work, name);
   linkPrograms(executable, root);
-  for (const [to, from] of Object.entries(READMES)) put(join(ROOT, from), join(root, to));
+  stageManual(ROOT, root, 'Documentation', READMES);
   const unit = filled('etcd.service', {}).replace('=/usr/bin/etcd', '=/usr/local/bin/etcd');
   write(join(root, 'Documentation/etcd.service'), unit);
   put(join(PACKAGING, 'etcd.conf.yml'), join(root, 'Documentation/etcd.conf.yml'));
@@ -277,9 +284,7 @@ function stageDocs(tree) {
   put(join(PACKAGING, 'etcd.conf.yml'), join(doc, 'examples/etcd.conf.yml'));
   put(join(ROOT, 'LICENSE'), join(doc, 'copyright'));
   put(join(ROOT, 'dist/licenses.txt'), join(doc, 'licenses.txt'));
-  put(join(ROOT, 'docs/reference/compat.md'), join(doc, 'compat.md'));
-  put(join(ROOT, 'docs/operating/migrating.md'), join(doc, 'migrating.md'));
-  put(join(ROOT, 'docs/operating/upgrading.md'), join(doc, 'upgrading.md'));
+  stageManual(ROOT, doc, '.', INSTALLED_PAGES);
 }
 
 function isNeeded(path) {

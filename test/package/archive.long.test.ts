@@ -26,6 +26,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, 
 import pinned from '../../packaging/node.json' with { type: 'json' };
 import { goArch } from '../../src/base/version.ts';
 import { Authority } from '../support/certificates.ts';
+import { deadLinksIn } from '../support/links.ts';
 import { type Address, freeAddress, freeUrl, memberFlags } from '../support/member-flags.ts';
 import { LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { filesWith } from '../support/patroni-rules.ts';
@@ -130,6 +131,11 @@ describe('the archive', () => {
     for (const { name, version } of components) {
       if (name !== 'node') expect(licenses).toContain(`${name} ${version}\n`);
     }
+  });
+
+  it('has the whole manual, in which every link works', () => {
+    expect(readdirSync(join(unpacked, 'Documentation/operating'))).toContain('recovery.md');
+    expect(deadLinksIn(unpacked)).toEqual([]);
   });
 
   it.each([[['etcd']], [['etcdctl', 'etcd']]])('lets tar extract only %j', async (names) => {

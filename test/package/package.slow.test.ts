@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { deadLinksIn } from '../support/links.ts';
 
 const run = promisify(execFile);
 const INSTALL_MS_MAX = 180_000;
@@ -72,6 +73,10 @@ it('the npm package contains the build, source maps, sources and docs, but no te
   const unwanted =
     /^test\/|node_modules\/|^bench\/.*\.mjs$|^(?!examples).*\.test\.[jt]s$|\.compiled$/;
   expect(paths.filter((path) => unwanted.test(path))).toEqual([]);
+});
+
+it('every link in the pages of the installed npm package works', () => {
+  expect(deadLinksIn(join(folder, 'node_modules/etcd-node'))).toEqual([]);
 });
 
 it('the npm package installs an etcd-node command that prints its version', async () => {

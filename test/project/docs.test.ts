@@ -1,9 +1,9 @@
 // The files, headings, messages and tests that the Markdown pages refer to exist.
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
-import { withoutCode } from '../support/markdown.ts';
+import { linksOf, resolves, targetOf } from '../support/links.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 
@@ -20,38 +20,17 @@ function captures(text: string, pattern: RegExp): string[] {
   return [...text.matchAll(pattern)].map(([, capture = '']) => capture);
 }
 
-function proseOf(page: string): string {
-  return withoutCode(read(page));
-}
-
-/** The anchors that GitHub gives to a page's headings. */
-function anchorsOf(page: string): string[] {
-  return captures(proseOf(page).toLowerCase(), /^#+ (.+)$/gm).map((heading) =>
-    heading.replace(/[^\p{L}\p{N}_ -]/gu, '').replaceAll(' ', '-'),
-  );
-}
-
-function targetOf(page: string, link: string): string {
-  const [file] = link.split('#');
-  return file ? join(dirname(page), file) : page;
-}
-
-function resolves(page: string, link: string): boolean {
-  const [target, anchor] = [targetOf(page, link), link.split('#')[1]];
-  if (!existsSync(join(ROOT, target))) return false;
-  return anchor === undefined || anchorsOf(target).includes(anchor);
-}
-
 const MANIFEST: { files: string[]; dependencies: object } = JSON.parse(read('package.json'));
 const links = [...readdirSync(ROOT), ...['docs', 'bench', 'examples', 'test'].flatMap(filesUnder)]
   .filter((path) => path.endsWith('.md') && !path.includes('node_modules'))
-  .flatMap((page) => captures(proseOf(page), /\]\(([^):\s]+)\)/g).map((link) => ({ page, link })));
+  .flatMap((page) => linksOf(ROOT, page));
 
 it('links in the documentation lead to existing files and headings', () => {
   expect(links.length).toBeGreaterThan(50);
-  expect(links.filter(({ page, link }) => !resolves(page, link))).toEqual([]);
-  expect(resolves('README.md', 'missing.md')).toBe(false);
-  expect(resolves('README.md', '#missing')).toBe(false);
+  expect(links.filter((link) => !resolves(ROOT, link))).toEqual([]);
+  for (const link of ['missing.md', '#missing', '..']) {
+    expect(resolves(ROOT, { page: 'README.md', link }), link).toBe(false);
+  }
 });
 
 it('pages in the package link only to files in the package', () => {
@@ -59,7 +38,7 @@ it('pages in the package link only to files in the package', () => {
     MANIFEST.files.some((entry) => join(path, '/').startsWith(join(entry, '/')));
   expect(['docs/README.md', 'test/cluster/sim/README.md'].map(isShipped)).toEqual([true, false]);
   const shipped = links.filter(({ page }) => isShipped(page));
-  expect(shipped.filter(({ page, link }) => !isShipped(targetOf(page, link)))).toEqual([]);
+  expect(shipped.filter((link) => !isShipped(targetOf(link)))).toEqual([]);
 });
 
 const PAGES = filesUnder('docs').filter((path) => path.endsWith('.md'));
@@ -68,9 +47,7 @@ const INDEX = join('docs', 'README.md');
 const LISTS = [INDEX, join('docs', 'api', 'README.md'), join('docs', 'internals', 'README.md')];
 
 function unlisted(pages: readonly string[]): string[] {
-  const listed = links
-    .filter(({ page }) => LISTS.includes(page))
-    .map(({ page, link }) => targetOf(page, link));
+  const listed = links.filter(({ page }) => LISTS.includes(page)).map(targetOf);
   return pages.filter((page) => page !== INDEX && !listed.includes(page));
 }
 
