@@ -19,6 +19,7 @@ const COMMITS = new Map([
   ['0.7.0', 'd14580e0'],
   ['0.8.0', 'b4a94408'],
   ['0.9.0', 'c064fdfc'],
+  ['0.10.0', '7cc2a7fa'],
 ]);
 export const RELEASES = [...COMMITS.keys()];
 export const NEWEST_RELEASE = RELEASES.at(-1);

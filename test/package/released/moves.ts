@@ -23,3 +23,7 @@ export function movedIn0_6(path: string): string {
     .replace(/kit\/client-faults|compat\/[\w-]+/, path.includes('compat') ? '$&.compat' : '$&.slow')
     .replace(new RegExp(`/(${MEDIUM.join('|')})(?=\\.test)`), '$&.medium');
 }
+
+export function movedIn0_10(path: string): string {
+  return path.replace('tls-cluster.', 'tls-cluster.medium.').replace('.compat.', '.slow.');
+}

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { codeOf } from '../../support/markdown.ts';
 import { builtRelease } from '../../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
-import { movedIn0_6 } from './moves.ts';
+import { movedIn0_6, movedIn0_10 } from './moves.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 const RUN_MS_MAX = 900_000;
@@ -110,8 +110,9 @@ export async function projectOf(version: string): Promise<Project> {
     await rm(join(dir, 'src', path), { recursive: true, force: true });
   }
   const edit = async (path: string, old: RegExp | string, text: string): Promise<void> => {
-    const file = join(dir, existsSync(join(dir, path)) ? path : movedIn0_6(path));
-    if (existsSync(file)) await writeFile(file, (await readFile(file, 'utf8')).replace(old, text));
+    const names = [path, movedIn0_6(path), movedIn0_10(movedIn0_6(path))];
+    const file = names.map((name) => join(dir, name)).find(existsSync);
+    if (file) await writeFile(file, (await readFile(file, 'utf8')).replace(old, text));
   };
   for (const [path, text] of Object.entries(PUBLIC_MODULES)) {
     if (!existsSync(join(release, 'src', path))) continue;

@@ -15,7 +15,7 @@ import { referenceProgram } from '../../support/go-programs.mjs';
 import { NEWEST_RELEASE, RELEASES } from '../../support/releases.mjs';
 import { asOf } from '../../support/versions.ts';
 import { breaks } from './exceptions.ts';
-import { movedIn0_4, movedIn0_6 } from './moves.ts';
+import { movedIn0_4, movedIn0_6, movedIn0_10 } from './moves.ts';
 import { compile, projectOf, runTests } from './project.ts';
 import { recordedCount } from './recordings.ts';
 import { expectProgramsToRun, expectTestsToPass } from './suites.ts';
@@ -57,6 +57,10 @@ const SLOW_FILES: Readonly<Record<string, Record<string, string[]>>> = {
   '0.3.0': { client: CLIENT, 'test kit': KIT, simulator: SIMULATION },
   '0.4.0': { client: CLIENT, 'test kit': FOURTH_KIT },
   '0.6.0': { client: CLIENT.map(movedIn0_6), 'test kit': FOURTH_KIT.map(movedIn0_6) },
+  '0.10.0': {
+    client: CLIENT.map(movedIn0_6).map(movedIn0_10),
+    'test kit': FOURTH_KIT.map(movedIn0_6).map(movedIn0_10),
+  },
 };
 const SLOW_PARTS = RELEASES.flatMap((version) =>
   Object.entries(asOf(version, SLOW_FILES)).map(([part, files]) => ({ version, part, files })),

@@ -2,7 +2,7 @@
 import type { ExpectStatic } from 'vitest';
 import { asOf } from '../../support/versions.ts';
 import { breaks, EXCEPTIONS } from './exceptions.ts';
-import { movedIn0_4, movedIn0_6 } from './moves.ts';
+import { movedIn0_4, movedIn0_6, movedIn0_10 } from './moves.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
 import { recordedCount } from './recordings.ts';
 
@@ -75,6 +75,7 @@ const FILES = {
   '0.5.0': FIFTH,
   '0.6.0': SIXTH,
   '0.8.0': EIGHTH,
+  '0.10.0': EIGHTH.map(movedIn0_10),
 };
 
 /** Runs the release's files and the examples that are tests. */
