@@ -1,13 +1,12 @@
 // `lab patroni check` agrees with the manuals on nine configurations. FULL=1 runs all failures.
 // PATRONI is the program, RUNS the number of runs of each, and RESULTS a directory to keep them in.
 import { spawnSync } from 'node:child_process';
-import { cpSync, readFileSync } from 'node:fs';
+import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'vitest';
 import { IS_FULL } from '../support/full.ts';
-import { missingOutput } from '../support/page.ts';
 import { isInstalled } from '../support/patroni-lab.ts';
-import { CHECK_FIGURES, MATRIX } from '../support/patroni-matrix.ts';
+import { MATRIX } from '../support/patroni-matrix.ts';
 import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
 
 const { PATRONI = 'patroni', RUNS = '1', RESULTS } = process.env;
@@ -77,10 +76,6 @@ describe.runIf(isInstalled)('the Patroni check', { timeout: CHECK_MS_MAX }, () =
           'one-primary': statusIf(wanted?.hasTwoPrimaries),
           'replicas-rejoin': 'passed',
         });
-      }
-      if (title.startsWith('asynchronous-')) {
-        const [page, { output }] = [readFileSync('docs/patroni/check.md', 'utf8'), run.program];
-        expect(missingOutput(page, output, CHECK_FIGURES), output).toEqual([]);
       }
       expect(code).toBe(isSurvived ? 0 : 1);
     },

@@ -1,23 +1,21 @@
 /** The kit's reference pages keep their promises: each example runs, with the tests that it has. */
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { Etcd3 } from 'etcd3';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import * as face from '../../src/index.ts';
-import { clusterTest, test, useEtcd } from '../../src/vitest.ts';
+import { clusterTest, test } from '../../src/vitest.ts';
 import { blocksOf } from '../support/markdown.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'etcd-node': face,
   'etcd-node/jest': { test },
-  'etcd-node/node-test': { clusterTest, test, useEtcd },
+  'etcd-node/node-test': { clusterTest, test },
   'etcd-node/vitest': { test },
   '@jest/globals': { expect },
   etcd3: { Etcd3 },
-  'node:events': { once },
   'node:test': { after: afterAll, afterEach, before: beforeAll, beforeEach, test: it },
   'node:assert/strict': { default: assert },
   vitest: { expect },

@@ -39,7 +39,7 @@ const CONTINUED_BY = new Map([['docs/operating/cluster.md', 'docs/operating/reco
 /** What differs from run to run in a page's output. */
 const VARYING = new Map([['docs/testing/calls.md', /\d+\.\d+s/g]]);
 /** Pages that start a cluster, and take up to about a minute. */
-const LONG = ['docs/operating/joining.md', 'docs/operating/cluster.md', 'docs/patroni/lab.md'];
+const LONG = ['docs/operating/cluster.md', 'docs/patroni/lab.md'];
 
 const pagesIn = (directory: string): string[] =>
   readdirSync(join(ROOT, directory)).map((name) => `${directory}/${name}`);
