@@ -18,6 +18,7 @@ import { runCommand as scenarioCommand } from '../../src/lab/scenario/command.ts
 import type { Session } from '../../src/lab/session.ts';
 import { runCommand } from '../support/command.ts';
 import {
+  END_MS,
   FAILOVER,
   finalOf,
   type Phase,
@@ -184,10 +185,49 @@ describe('lab patroni check', () => {
     [['--max-downtime=1m1s', '--fail-conditional'], {}, 0],
     [[], CONDITIONAL, 0],
     [['--fail-conditional'], CONDITIONAL, 1],
-    [['--fail-conditional', '--accept=timing,wal,no-wals'], CONDITIONAL, 1],
+    [['--fail-conditional', '--accept=timing,no,wal,no-wals'], CONDITIONAL, 1],
     [['--fail-conditional', '--accept=timing,no-wal,rebuild'], CONDITIONAL, 0],
   ])('with %j and the result %j exits with %d', async (flags, given, code) => {
     expect((await check(flags, given)).code).toBe(code);
+  });
+
+  it.each([
+    [[], 0],
+    [['--fail-conditional'], 1],
+    [['--fail-conditional', '--accept=watchdog,timeout,watchdog-race'], 1],
+    [['--fail-conditional', '--accept=timing,watchdog-timeout'], 0],
+  ])('with a condition in the file and %j exits with %d', async (flags, code) => {
+    lab.runTrial.mockReset().mockImplementation(async (_session, { name }, demands) => ({
+      trial: trialOf(name, STEADY, { demands }),
+    }));
+    const file = {
+      ...FILE,
+      watchdog: { mode: 'required' },
+      bootstrap: { dcs: { failsafe_mode: true } },
+    };
+    const outcome = await command(
+      'check',
+      file,
+      '--sandbox=false',
+      '--advice=false',
+      '--only=dcs-outage',
+      ...flags,
+    );
+    expect(outcome.code).toBe(code);
+  });
+
+  it('keeps a loss of rows from a run on a busy machine, although its retry passes', async () => {
+    lab.runTrial.mockReset().mockImplementation(async (_session, { name }, demands) => {
+      const wasTooBusy = lab.runTrial.mock.calls.length === 2;
+      const record = recordOf(FAILOVER);
+      const final = { ...finalOf(record, 'pg2'), ...(wasTooBusy && { ids: new Set([0]) }) };
+      const verdict = verdictOf(record, [0, END_MS], final);
+      const strain = wasTooBusy ? 'the machine was too busy' : null;
+      return { trial: { ...trialOf(name, FAILOVER, { demands, verdict, strain }), wasTooBusy } };
+    });
+    const flags = ['--sandbox=false', '--advice=false', '--parallel=1', `--only=${ONLY}`];
+    expect((await command('check', FILE, ...flags)).code).toBe(1);
+    expect(lab.runTrial).toHaveBeenCalledTimes(4);
   });
 
   it('runs each failure of --only once, and is conditional if one of them is', async () => {

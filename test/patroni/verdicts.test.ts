@@ -4,8 +4,9 @@ import { describe, expect, it } from 'vitest';
 import { overallStatusOf } from '../../src/lab/check/report/report.ts';
 import type { Observation } from '../../src/lab/check/trials/findings.ts';
 import { whoCannotWrite } from '../../src/lab/check/trials/trial.ts';
-import { CLIENT_KINDS } from '../../src/lab/observe/record.ts';
+import { CLIENT_KINDS, excerptOf, type Role } from '../../src/lab/observe/record.ts';
 import { verdictOf } from '../../src/lab/observe/verdict.ts';
+import { isHealthy } from '../../src/lab/scenario/conditions.ts';
 import {
   DEMANDS,
   END_MS,
@@ -75,6 +76,49 @@ describe('a scenario', () => {
   });
 });
 
+describe.each([
+  ['pg1', 'pg2'],
+  ['pg1', 'pg3'],
+  ['pg3', 'pg2'],
+])('among three nodes, with the primary %s and %s', (primary, other) => {
+  const nodes = ['pg1', 'pg2', 'pg3'];
+  const rolesWith = (role: Role): Phase[] =>
+    nodes.map((node) => [
+      node,
+      node === primary ? 'primary' : node === other ? role : 'replica',
+      0,
+    ]);
+
+  it('a second primary is found in the middle of a run', () => {
+    const phases: Phase[] = [
+      [primary, 'primary', 0],
+      [other, 'primary', 10, 11],
+    ];
+    const record = { ...recordOf(phases), nodes };
+    const { checks } = resultOf(record, finalOf(record, primary), ['one-primary', 'same-leader']);
+    expect(checks.map(({ status }) => status)).toEqual(['failed', 'failed']);
+  });
+
+  it.each<[Role, boolean]>([
+    ['replica', true],
+    ['detached', false],
+    ['unknown', false],
+    ['primary', false],
+  ])('the role %s makes the cluster healthy: %s', (role, expected) => {
+    const record = { ...recordOf(rolesWith(role)), nodes };
+    expect(isHealthy(record, { fromMs: 1000, toMs: 2000 })).toBe(expected);
+    expect(isHealthy(record, { fromMs: 1000, toMs: END_MS })).toBe(false);
+  });
+});
+
+it("an excerpt begins with each node's latest role, and counts its times from its origin", () => {
+  const record = excerptOf(recordOf(FAILOVER), 15_000);
+  const roles = record.roles.map(({ node, role, atMs }) => `${node} ${role} ${atMs}`);
+  expect(roles).toEqual(['pg1 down 0', 'pg2 replica 0', 'pg2 primary 5000', 'pg1 replica 15000']);
+  const { unavailableMs } = verdictOf(record, [0, END_MS - 15_000], finalOf(record, 'pg2'));
+  expect(unavailableMs).toBe(5010);
+});
+
 it.each([0, 100, 199])('a verdict on the second half of a run finds that row %d is lost', (id) => {
   const record = recordOf(STEADY);
   const ids = new Set(record.writes.map((write) => write.id).filter((other) => other !== id));
@@ -129,6 +173,22 @@ describe('a check', () => {
       );
       const settings = { ...SETTINGS, ttl: 8, loop_wait: 2 };
       expect(check('max-downtime', { maxDowntimeMs: 20_000 }, { record, settings })).toBe(result);
+    },
+  );
+
+  it.each(['reconnecting', 'haproxy', 'libpq', 'cancelling'] as const)(
+    'of lost rows fails by one row of the %s client, unless that cancels its commits',
+    (kind) => {
+      const record = recordOf(FAILOVER);
+      for (const other of CLIENT_KINDS) record.clients[other] = record.writes;
+      record.clients[kind] = record.writes.map((write) =>
+        write.id === 7 ? { ...write, id: -1 } : write,
+      );
+      const final = finalOf(record, 'pg2');
+      const verdict = verdictOf(record, [0, END_MS], { ...final, clientIds: final.ids });
+      expect(check('no-lost-writes', {}, { record, verdict })).toBe(
+        kind === 'cancelling' ? 'passed' : 'failed',
+      );
     },
   );
 

@@ -1,5 +1,24 @@
-import { expect, it } from 'vitest';
-import { divergenceOf } from './final.ts';
+import { describe, expect, it, vi } from 'vitest';
+import type { Lab } from '../cluster/lab.ts';
+import type { Faults } from '../faults/faults.ts';
+import { Session } from '../session.ts';
+import { divergenceOf, readFinal, settle } from './final.ts';
+import type { Role } from './record.ts';
+import { isUnknown } from './verdict.ts';
+
+// Each wait gives up after its first look.
+vi.mock('../cluster/lab.ts', async (original) => ({
+  ...(await original<object>()),
+  poll: async (_lab: Lab, _print: unknown, _what: string, obstacle: () => unknown) => obstacle(),
+  sleep: async () => {},
+}));
+vi.mock('../cluster/nodes.ts', async (original) => ({
+  ...(await original<object>()),
+  describeNode: (_lab: Lab, node: string) => `${node} is behind`,
+  timingOf: () => ({ ttlMs: 30_000, loopMs: 10_000 }),
+  failoverMsOf: () => 50_000,
+  whyNotLeader: async () => null,
+}));
 
 const PRIMARY = { node: 'pg1', timeline: 2, ids: new Set([1, 2]), clientIds: new Set([1]) };
 
@@ -14,3 +33,100 @@ it.each([
     expect(divergenceOf({ ...PRIMARY, node: 'pg2', ...difference }, PRIMARY)).toBe(problem);
   },
 );
+
+const NODES = ['pg1', 'pg2', 'pg3', 'pg4'];
+
+interface Node {
+  readonly role: Role;
+  readonly hasNewRow: boolean;
+  readonly timeline: number;
+  /** Null if the rows cannot be read. */
+  readonly ids: readonly number[] | null;
+}
+
+/** A healthy lab whose primary is pg2, except that the node `odd` differs. */
+function labWith(odd: string, difference: Partial<Node>): Lab {
+  const nodeOf = (name: string): Node => ({
+    ...{ role: name === 'pg2' ? 'primary' : 'replica', hasNewRow: true, timeline: 2 },
+    ids: name === 'pg2' ? [1, 2, 3] : [1, 2],
+    ...(name === odd && difference),
+  });
+  const probes = {
+    nextId: 4,
+    roleOf: (name: string) => nodeOf(name).role,
+    stateOf: (name: string) => `${name} is ${nodeOf(name).role}`,
+    nodesThatAre: (role: Role) => NODES.filter((name) => nodeOf(name).role === role),
+    hasRowOf: (name: string, primary: string, fromId: number) =>
+      nodeOf(name).hasNewRow || primary !== 'pg2' || fromId < 4,
+    query: async (name: string) => [{ timeline: nodeOf(name).timeline }],
+    async idsOn(name: string, table: string) {
+      const ids = nodeOf(name).ids ?? expect.fail('no connection');
+      return new Set(table === 'writes' ? ids : []);
+    },
+  };
+  const processes = { has: () => true, isActive: () => true };
+  return { nodes: NODES, probes, processes, timeline: { now: () => 60_000 } } as unknown as Lab;
+}
+
+const settled = (lab: Lab) =>
+  settle(lab, { changedMs: 0, active: [] } as unknown as Faults, () => {}, 1000);
+
+it("a healthy lab has settled, and its final rows are the primary's", async () => {
+  const lab = labWith('none', {});
+  expect(await settled(lab)).toBeNull();
+  const final = { primary: 'pg2', ids: new Set([1, 2, 3]), clientIds: new Set(), notRejoined: [] };
+  expect(await readFinal(lab)).toMatchObject({ toMs: 60_000, final });
+});
+
+describe.each(['pg1', 'pg3', 'pg4'])('if only the replica %s', (odd) => {
+  it.each<Partial<Node>>([
+    { role: 'detached' },
+    { role: 'down' },
+    { hasNewRow: false },
+    { timeline: 1 },
+    { ids: [1, 9, 2] },
+  ])('has %j, it has not rejoined', async (difference) => {
+    expect((await readFinal(labWith(odd, difference))).final).toMatchObject({ notRejoined: [odd] });
+  });
+
+  it('is behind, the lab has not settled', async () => {
+    expect(await settled(labWith(odd, { hasNewRow: false }))).toBe(`${odd} is behind`);
+  });
+
+  it('cannot be read, it is unknown whether all have rejoined', async () => {
+    const notRejoined = { unknown: expect.stringContaining(odd) };
+    expect((await readFinal(labWith(odd, { ids: null }))).final).toMatchObject({ notRejoined });
+  });
+
+  it.each<Role>(['primary', 'unknown'])(
+    'has the role %s, the final state is unknown',
+    async (role) => {
+      expect(isUnknown((await readFinal(labWith(odd, { role }))).final)).toBe(true);
+    },
+  );
+});
+
+it.each<Partial<Node>>([{ hasNewRow: false }, { ids: null }])(
+  'if the primary has %j, it is unknown whether the replicas have rejoined',
+  async (difference) => {
+    const notRejoined = { unknown: expect.stringContaining('pg2') };
+    expect((await readFinal(labWith('pg2', difference))).final).toMatchObject({ notRejoined });
+  },
+);
+
+it.each([
+  [[], 0],
+  [[[20_000, 30_000]], 0],
+  [
+    [
+      [15_000, null],
+      [25_000, null],
+      [40_000, 45_000],
+    ],
+    15_000,
+  ],
+  [[[5000, null]], 0],
+])('after the faults %j, a lab must watch for another %d ms', (spans, ms) => {
+  const faults = spans.map(([fromMs, toMs]) => ({ action: 'kill', fromMs, toMs }));
+  expect(Session.prototype.unwatchedMs.call({ record: { faults }, now: () => 60_000 })).toBe(ms);
+});
