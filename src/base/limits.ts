@@ -130,8 +130,8 @@ export const limits = {
   leasesSpreadMin: 1000,
   /** The highest rate at which leases expire after a new leader has spread their expiry times. */
   leaseSpreadPerSecond: 750,
-  /** Maximum number of revocations of expired leases in flight. */
-  leaseRevokesInflightMax: 16,
+  /** Maximum number of revocations of expired leases in flight, however slow commits are. */
+  leaseRevokesInflightMax: 2048,
   /** etcd: maximum number of lease checkpoints (remaining TTLs) in one Raft entry. */
   leaseCheckpointsPerEntryMax: 1000,
   /**

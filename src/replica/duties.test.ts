@@ -7,7 +7,7 @@ import { HandClock } from '../../test/support/hand-clock.ts';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { LeaseId, MemberId } from '../base/types.ts';
+import { keyFromText, type LeaseId, type MemberId } from '../base/types.ts';
 import { Lessor } from '../lease/lessor.ts';
 import type { CompactionProgress } from '../mvcc/compaction.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
@@ -122,13 +122,28 @@ describe('the lease keeper', () => {
   });
 
   it('at its concurrency limit starts the next revocation at once after a success, but defers it after a failure', async () => {
-    const slots = limits.leaseRevokesInflightMax;
+    const slots = 16;
     const { calls, callsAt } = keeping(slots + 5);
     expect(callsAt(2250)).toBe(slots);
     calls[0]?.resolve();
     calls[1]?.reject();
     await settle();
     expect([calls.length, callsAt(2250)]).toEqual([slots + 1, slots + 2]);
+  });
+
+  it('starts two revocations for each millisecond that the oldest has waited, up to its limit', () => {
+    const { lessor, callsAt } = keeping(0);
+    for (let id = 1n; id <= 3000; id++) lessor.grant(id as LeaseId, 2);
+    const counts = [2250, 2255, 2350, 9000].map((ms) => callsAt(ms));
+    expect(counts).toEqual([16, 16, 200, limits.leaseRevokesInflightMax]);
+  });
+
+  it('starts fewer revocations of leases with many keys', () => {
+    const { lessor, callsAt } = keeping(100);
+    for (const id of lessor.leases()) {
+      for (let i = 0; i < 320; i++) lessor.attach(id, keyFromText(`${id}/${i}`));
+    }
+    expect([2250, 2300, 2470].map((ms) => callsAt(ms))).toEqual([16, 16, 40]);
   });
 });
 

@@ -4,8 +4,9 @@
  * only when it has applied an entry of its own term, because until then it may not have applied all
  * committed grants and revocations.
  *
- * The number of revocations in flight is bounded. When many leases expire at once, their
- * revocations therefore share WAL writes with client requests without starving them.
+ * When many leases expire at once, only a few revocations are in flight, so that a client's write
+ * never queues behind much work. Slow commits, as on a long link or a slow disk, make room for more,
+ * because the member is then waiting and not working.
  */
 
 import { limits } from '../../base/limits.ts';
@@ -33,6 +34,15 @@ const RETRY_MS = 500;
  * in total it is no later than with etcd's 500 ms interval.
  */
 const POLL_MS = 400;
+/** This many revocations may always be in flight. It is etcd's number for each of its batches. */
+const REVOKES_MIN = 16;
+/**
+ * More may be in flight while their cost is below this much for each millisecond that the oldest
+ * has waited. That revokes 2 000 leases a second, and etcd revokes at most 1 000.
+ */
+const COST_PER_MS = 2;
+/** A revocation costs 1, and 1 more for each time that it deletes this many keys. */
+const KEYS_PER_COST = 32;
 
 /**
  * If the Raft loop has not run for this many heartbeat intervals, the member is considered to have
@@ -80,7 +90,9 @@ export class LeaseKeeper {
   readonly #revoke: (id: LeaseId) => Promise<void>;
   /** Set while this member, as the leader, tracks lease expiry (etcd's "primary" lessor). */
   #primary: { readonly lessor: Lessor; readonly term: Term } | null = null;
-  #revokes = 0;
+  /** The revocations in flight, oldest first, and their total cost. */
+  readonly #revokes = new Set<{ readonly startedMs: number }>();
+  #cost = 0;
   readonly #orderPolicy: OrderPolicy | undefined;
   #polledMs = 0;
 
@@ -119,11 +131,18 @@ export class LeaseKeeper {
     const { lessor } = this.#primary;
     const nowMs = this.#clock.monotonic();
     if (this.#orderPolicy) return this.#pollAsEtcd(lessor, nowMs, this.#orderPolicy);
-    while (this.#revokes < limits.leaseRevokesInflightMax) {
+    while (this.#hasRoom(nowMs)) {
       const id = lessor.nextExpired(nowMs - GRACE_MS);
       if (id === null) return;
-      this.#startRevoke(lessor, id);
+      this.#startRevoke(lessor, id, nowMs);
     }
+  }
+
+  #hasRoom(nowMs: number): boolean {
+    const max = limits.leaseRevokesInflightMax;
+    if (this.#revokes.size < Math.min(REVOKES_MIN, max)) return true;
+    const [oldest] = this.#revokes;
+    return this.#cost < Math.min(COST_PER_MS * (nowMs - (oldest?.startedMs ?? nowMs)), max);
   }
 
   /**
@@ -135,31 +154,38 @@ export class LeaseKeeper {
    * expired far apart, and could revoke them in an order that etcd never would.
    */
   #pollAsEtcd(lessor: Lessor, nowMs: number, orderPolicy: OrderPolicy): void {
-    while (this.#revokes < limits.leaseRevokesInflightMax) {
+    while (this.#hasRoom(nowMs)) {
       const ids: LeaseId[] = [];
-      while (this.#revokes + ids.length < limits.leaseRevokesInflightMax) {
+      while (ids.length < Math.min(REVOKES_MIN, limits.leaseRevokesInflightMax)) {
         const id = lessor.nextExpired(this.#polledMs);
         if (id === null) break;
         ids.push(id);
       }
-      for (const id of orderPolicy.shuffled('lease', ids)) this.#startRevoke(lessor, id);
+      for (const id of orderPolicy.shuffled('lease', ids)) this.#startRevoke(lessor, id, nowMs);
       if (ids.length > 0) continue;
       if (this.#polledMs + POLL_MS > nowMs) return;
       this.#polledMs += POLL_MS;
     }
   }
 
-  #startRevoke(lessor: Lessor, id: LeaseId): void {
-    this.#revokes++;
+  #startRevoke(lessor: Lessor, id: LeaseId, startedMs: number): void {
+    const revoke = { startedMs };
+    const cost = 1 + Math.floor((lessor.get(id)?.keys.size ?? 0) / KEYS_PER_COST);
+    this.#revokes.add(revoke);
+    this.#cost += cost;
+    const release = (): void => {
+      this.#revokes.delete(revoke);
+      this.#cost -= cost;
+    };
     this.#revoke(id).then(
       () => {
-        this.#revokes--;
+        release();
         this.revokeExpired();
       },
       () => {
         // The revocation has failed. Do not start more revocations right away, because they might
         // fail for the same reason. The next turn of the Raft loop looks for expired leases again.
-        this.#revokes--;
+        release();
         lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
       },
     );

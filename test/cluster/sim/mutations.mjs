@@ -118,7 +118,7 @@ export const mutations = {
   'a failed revocation keeps its slot': [
     {
       file: 'src/replica/lease/lease-keeper.ts',
-      from: 'this.#revokes--;\n        lessor.revokeFailed',
+      from: 'release();\n        lessor.revokeFailed',
       to: 'lessor.revokeFailed',
     },
   ],
