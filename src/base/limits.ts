@@ -174,6 +174,15 @@ export const limits = {
   streamTightBytesMax: 8 * KIB,
   /** Maximum number of keep-alive requests queued on one stream. */
   keepAlivesQueuedMax: 10_000,
+  /**
+   * The most renewals, TTL requests and promotions that a follower forwards to the leader at once.
+   * Their sum keeps nine followers within the leader's `peerConnectionsMax`.
+   */
+  forwardedRenewalsMax: 64,
+  forwardedTtlsMax: 32,
+  forwardedPromotionsMax: 2,
+  /** The most calls of each of those kinds that wait for their turn. More are refused. */
+  forwardsQueuedMax: 5000,
   /** The most requests that one watch stream queues while its auth token is being resolved. */
   watchRequestsHeldMax: 1000,
   watchesPerStreamMax: 100_000,

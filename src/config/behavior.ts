@@ -21,6 +21,8 @@ export interface Behavior {
   readonly rescuesWrites: boolean;
   /** Whether lease TTLs stop running while the leader's process stalls (compat.md, A44). */
   readonly toleratesStalls: boolean;
+  /** Whether the renewals of one keep-alive stream overlap and are shared (compat.md, A60). */
+  readonly overlapsRenewals: boolean;
   /** Whether Raft keeps running while the WAL syncs (compat.md, A45). */
   readonly runsDuringSync: boolean;
   /**
@@ -54,6 +56,7 @@ function allSwitches(isOn: boolean): Behavior {
     followsNewLeader: isOn,
     rescuesWrites: isOn,
     toleratesStalls: isOn,
+    overlapsRenewals: isOn,
     runsDuringSync: isOn,
     failsOverFast: isOn,
     defragmentsOnline: isOn,

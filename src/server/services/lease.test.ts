@@ -211,6 +211,13 @@ describe('LeaseKeepAlive', () => {
     expect(stream.output.ended).toBe(errors.tooManyRequests);
   });
 
+  it('serves a full queue before it refuses further requests', async () => {
+    for (let i = 0; i < limits.keepAlivesQueuedMax + 2; i++) ask(1n);
+    await services.clock.settle();
+    expect(answers()).toHaveLength(limits.keepAlivesQueuedMax);
+    expect(stream.output.ended).toBe(errors.tooManyRequests);
+  });
+
   it('sends nothing after the stream is closed', async () => {
     ask(1n);
     stream.input.close();

@@ -17,14 +17,18 @@ import type {
   ResponseHeader,
 } from '../../codec/gen/etcdserverpb.ts';
 import type { Lease } from '../../codec/gen/methods.ts';
+import { behaviorOf } from '../../config/behavior.ts';
 import { gateEnabled } from '../../config/kinds.ts';
+import { effective } from '../../config/start.ts';
 import type { LeaseView } from '../../lease/lessor.ts';
+import { ForwardQueue } from '../../peer/forward-queue.ts';
 import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/apply/entry.ts';
 import { STALL_HEARTBEATS } from '../../replica/lease/lease-keeper.ts';
 import type { Caller } from '../calls/access.ts';
-import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
+import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
+import { KeepAliveStream } from './lease-stream.ts';
 import { oldPatroniHint } from './old-patroni-hint.ts';
 
 /** Forwards lease requests to the leader. Both methods may reject with `leaseNotFound`. */
@@ -46,14 +50,15 @@ export interface LeaseService extends Service<typeof Lease> {
     caller?: Caller,
     arrivedMs?: number,
   ): Promise<LeaseKeepAliveResponse>;
-  /** The synchronous fast path of `renew`. Returns `null` if the caller must use `renew`. */
-  renewNow(request: LeaseKeepAliveRequest): LeaseKeepAliveResponse | null;
   /**
    * Detects that this member has stalled, after which it must confirm its leadership before it
    * renews a lease. Called once per heartbeat interval.
    */
   tick(nowMs: number): void;
 }
+
+/** A forwarded call fails with these errors instead of being retried. */
+const FINAL_ERRORS = [errors.leaseNotFound, errors.tooManyRequests, errors.contextCanceled];
 
 export function createLease(
   context: Pick<
@@ -69,6 +74,11 @@ export function createLease(
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   const hint = oldPatroniHint(context);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
+  const width = behaviorOf(config).overlapsRenewals ? limits.forwardedRenewalsMax : 1;
+  // The queues are separate, so that no number of TTL requests can delay a renewal.
+  const renewals = new ForwardQueue(limits.forwardedRenewalsMax);
+  const ttlRequests = new ForwardQueue(limits.forwardedTtlsMax);
+  const queuedMsMax = effective(config).requestTimeoutMs / 2;
   const stallMsMax = STALL_HEARTBEATS * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
   /**
@@ -122,6 +132,33 @@ export function createLease(
     return primary.renew(id, arrivedMs);
   }
 
+  /** The synchronous fast path of `renew`. Returns `null` if the caller must use `renew`. */
+  function renewNow({ id }: LeaseKeepAliveRequest): LeaseKeepAliveResponse | null {
+    if (!renewsFast || access.enabled || replica.stopping.aborted) return null;
+    if (replica.lead !== replica.memberId || needsConfirmation()) return null;
+    const ttl = primary.renewNow(id);
+    return ttl === null ? null : { header: header(), id, ttl };
+  }
+
+  /**
+   * Forwards a call in its turn, unless it has waited for half of the request timeout or a third of
+   * the lease's TTL. Under overload, every call would otherwise be sent just as its client gives up.
+   */
+  function inTurn<T>(
+    queue: ForwardQueue,
+    { id, caller, signal }: { id: LeaseId; caller: Caller | undefined; signal: AbortSignal },
+    send: () => Promise<T>,
+  ): Promise<T> {
+    const queuedMs = clock.monotonic();
+    return queue.run(signal, () => {
+      if (caller?.cancelled) throw errors.contextCanceled;
+      const ttlMs = (leaseOf(id)?.ttlSeconds ?? Number.POSITIVE_INFINITY) * 1000;
+      const waitedMs = clock.monotonic() - queuedMs;
+      if (waitedMs > Math.min(queuedMsMax, ttlMs / 3)) throw errors.tooManyRequests;
+      return send();
+    });
+  }
+
   const service: LeaseService = {
     async leaseGrant(request, caller) {
       if (!space.fits(leaseGrantCost(request))) await space.refuse();
@@ -147,13 +184,10 @@ export function createLease(
       return { header: header(revision) };
     },
 
-    leaseKeepAlive: (caller, output) => keepAlive(service, clock, caller, output),
-
-    renewNow({ id }) {
-      if (!renewsFast || access.enabled || replica.stopping.aborted) return null;
-      if (replica.lead !== replica.memberId || needsConfirmation()) return null;
-      const ttl = primary.renewNow(id);
-      return ttl === null ? null : { header: header(), id, ttl };
+    leaseKeepAlive(caller, output) {
+      const renew = (request: LeaseKeepAliveRequest, arrivedMs: number) =>
+        service.renew(request, caller, arrivedMs);
+      return new KeepAliveStream({ renew, renewNow, monotonic: clock.monotonic, width }, output);
     },
 
     async renew({ id }, caller, arrivedMs = clock.monotonic()) {
@@ -168,8 +202,9 @@ export function createLease(
       const ttl = await callLeader({
         runLocal: () => renewLocally(id, check, arrivedMs),
         notLeaderError: errors.notPrimaryLessor,
-        forward: (url, signal) => peers.leaseKeepAlive(url, id, signal),
-        finalErrors: [errors.leaseNotFound],
+        forward: (url, signal) =>
+          inTurn(renewals, { id, caller, signal }, () => peers.leaseKeepAlive(url, id, signal)),
+        finalErrors: FINAL_ERRORS,
         caller,
       }).catch(missingAs(0));
       return { header: before, id, ttl };
@@ -182,8 +217,11 @@ export function createLease(
       const found = await callLeader({
         runLocal: () => primary.timeToLive(id),
         notLeaderError: errors.notPrimaryLessor,
-        forward: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
-        finalErrors: [errors.leaseNotFound],
+        forward: (url, signal) =>
+          inTurn(ttlRequests, { id, caller, signal }, () =>
+            peers.leaseTimeToLive(url, id, keys, signal),
+          ),
+        finalErrors: FINAL_ERRORS,
         caller,
       }).catch(missingAs(null));
       if (found === null) return { header: header(), id, ttl: -1, grantedTtl: 0, keys: [] };
@@ -225,53 +263,6 @@ function missingAs<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (error === errors.leaseNotFound) return value;
     throw error;
-  };
-}
-
-/** Sends one response per request, in order. After a half-close, ends once all are sent. */
-function keepAlive(
-  lease: LeaseService,
-  clock: ServiceContext['clock'],
-  caller: Caller,
-  output: Output<LeaseKeepAliveResponse>,
-): Input<LeaseKeepAliveRequest> {
-  const waiting: { readonly request: LeaseKeepAliveRequest; readonly arrivedMs: number }[] = [];
-  let working = false;
-  let halfClosed = false;
-  let isClosed = false;
-  const finish = (error: unknown): void => {
-    if (isClosed) return;
-    isClosed = true;
-    output.end(error);
-  };
-  const work = async (): Promise<void> => {
-    working = true;
-    for (let next = waiting.shift(); next !== undefined && !isClosed; next = waiting.shift()) {
-      const renewed = await lease.renew(next.request, caller, next.arrivedMs);
-      if (isClosed) return;
-      output.send(renewed);
-      if (output.bufferedBytes > limits.streamBufferedBytesMax) await drained(output, caller);
-    }
-    working = false;
-    if (halfClosed) finish(null);
-  };
-  return {
-    message(request) {
-      if (isClosed || caller.cancelled) return;
-      const hasRoom = output.bufferedBytes <= limits.streamBufferedBytesMax;
-      const renewed = working || !hasRoom ? null : lease.renewNow(request);
-      if (renewed !== null) return output.send(renewed);
-      if (waiting.length >= limits.keepAlivesQueuedMax) return finish(errors.tooManyRequests);
-      waiting.push({ request, arrivedMs: clock.monotonic() });
-      if (!working) work().catch(finish);
-    },
-    halfClose() {
-      halfClosed = true;
-      if (!working) finish(null);
-    },
-    close() {
-      isClosed = true;
-    },
   };
 }
 
