@@ -10,6 +10,7 @@ import { Authority } from '../../../test/support/certificates.ts';
 import { freePort } from '../../../test/support/ports.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
 import { startRelay } from '../../../test/support/relay.ts';
+import { limits } from '../../base/limits.ts';
 import { encodeLeaseKeepAliveRequest } from '../../codec/gen/etcdserverpb.ts';
 import { encode } from '../../codec/wire.ts';
 import {
@@ -148,6 +149,34 @@ describe('grpc-proxy', () => {
     const renewals = await metric('/metrics', 'lease_renewed_total');
     expect(renewals).toBeGreaterThan(0);
     expect(renewals).toBeLessThan(50);
+  });
+
+  it('renews a lease while the renewal of an earlier request waits, and responds in order', async () => {
+    await using etcd = await startEtcd();
+    const proxy = kept(await startProxy('grpc-proxy', `--endpoints=${etcd.clientUrls}`));
+    const { rpc } = etcd.client;
+    const [first, second] = [await rpc.leaseGrant({ ttl: 60 }), await rpc.leaseGrant({ ttl: 90 })];
+    const held = etcd.hold({ method: 'leaseKeepAlive' });
+    async function* requests() {
+      yield { id: first.id };
+      await held.reached();
+      yield { id: second.id };
+      await etcd.waitForCall({ method: 'leaseKeepAlive', outcome: 'OK' });
+      held.release();
+    }
+    const ids: bigint[] = [];
+    for await (const { id } of kept(connect(proxy.url)).rpc.leaseKeepAlives(requests()))
+      ids.push(id);
+    expect(ids).toEqual([first.id, second.id]);
+  });
+
+  it('slows a client down whose keep-alives would overfill the queue', async () => {
+    const { proxy, direct } = await setUp('grpc-proxy');
+    const { id } = await direct.rpc.leaseGrant({ ttl: 600 });
+    const count = 3 * limits.keepAlivesQueuedMax;
+    const requests = Array(count).fill(encode(encodeLeaseKeepAliveRequest, { id }));
+    const responses = await buffer(rawCall(proxy.url, 'Lease/LeaseKeepAlive', requests));
+    expect(responses.length).toBe(count * (5 + responses.readUInt32BE(1)));
   });
 
   it('caches serializable ranges until the store changes', async () => {

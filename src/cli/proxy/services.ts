@@ -18,6 +18,7 @@ import {
 import type { MethodSchema } from '../../codec/schema.ts';
 import { decode, encode } from '../../codec/wire.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
+import { KeepAliveStream } from '../../server/services/lease-stream.ts';
 import { Batcher } from './batcher.ts';
 import { Downstream } from './downstream.ts';
 import { RangeCache } from './range-cache.ts';
@@ -38,8 +39,11 @@ interface ServiceOptions {
 type RawMethod = Method<{ readonly bytes: Uint8Array }, Uint8Array>;
 
 const RENEWALS_AT_ONCE = 256;
-/** This timeout is short, because a stuck renewal blocks later renewals of the same lease. */
-const RENEWAL_TIMEOUT_MS = 2000;
+/**
+ * This timeout allows for a slow link between the members, whose election timeout the proxy does not
+ * know. A renewal that is stuck at a frozen member moves to another endpoint much sooner.
+ */
+const RENEWAL_TIMEOUT_MS = 10_000;
 const LEADER_CHECK_MS = 2000;
 
 export class Services {
@@ -166,17 +170,43 @@ export class Services {
   async #keepAlive(client: Downstream): Promise<void> {
     const options = { metadata: client.metadata, timeoutMs: RENEWAL_TIMEOUT_MS };
     const caller = JSON.stringify(options.metadata);
-    const renew = async (bytes: Uint8Array): Promise<pb.LeaseKeepAliveResponse> => {
-      const request = decode(pb.decodeLeaseKeepAliveRequest, bytes);
-      return this.#renewals.run(caller + request.id, () =>
+    const renew = (request: pb.LeaseKeepAliveRequest): Promise<pb.LeaseKeepAliveResponse> =>
+      this.#renewals.run(caller + request.id, () =>
         this.#upstream.call(unaryMethods.leaseKeepAlive, request, options),
       );
-    };
-    for (;;) {
-      const requests = await client.read(RENEWALS_AT_ONCE);
-      if (requests.length === 0) return client.end(null);
-      for (const response of await Promise.all(requests.map(renew)))
-        client.send(encode(pb.encodeLeaseKeepAliveResponse, response));
+    const { waits } = this.#upstream.connection;
+    let unanswered = 0;
+    let wake = (): void => undefined;
+    const stream = new KeepAliveStream(
+      { renew, monotonic: () => waits.now(), width: RENEWALS_AT_ONCE },
+      {
+        send(response) {
+          client.send(encode(pb.encodeLeaseKeepAliveResponse, response));
+          unanswered--;
+          wake();
+        },
+        end: (error) => client.end(error),
+        // The stream need not wait for a slow client, because `read` does.
+        bufferedBytes: 0,
+        onDrain: () => undefined,
+      },
+    );
+    client.signal.addEventListener('abort', () => {
+      stream.close();
+      wake();
+    });
+    while (!client.signal.aborted) {
+      const room = limits.keepAlivesQueuedMax - unanswered;
+      if (room === 0) {
+        await new Promise<void>((resolve) => {
+          wake = resolve;
+        });
+        continue;
+      }
+      const requests = await client.read(room);
+      if (requests.length === 0) return stream.halfClose();
+      unanswered += requests.length;
+      for (const bytes of requests) stream.message(decode(pb.decodeLeaseKeepAliveRequest, bytes));
     }
   }
 
