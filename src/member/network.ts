@@ -69,6 +69,7 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
       connectTimeoutMs: dialTimeoutMs,
     });
   const monotonic = (): number => systemClock.monotonic();
+  let latest: Transport | null = null;
   return {
     ...frontend,
     connect({ memberId, clusterId }, onRemote) {
@@ -86,6 +87,7 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
         boundary,
         onRemote,
       });
+      latest = transport;
       return {
         peers: options.wrapPeers(transport),
         serve: (api) => frontend.servePeers(createPeerServer(transport, api)),
@@ -95,6 +97,8 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
       new PeerClient({
         clock,
         dialer: newDialer(),
+        sharedDialer: () => (latest?.events ? latest.context.dialer : null),
+        electionTimeoutMs: config.electionTimeout,
         around: options.aroundRequest,
         followsNewLeader,
       }),

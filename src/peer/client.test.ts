@@ -299,6 +299,28 @@ describe('lease forwarding', () => {
     },
   );
 
+  it.each([
+    ['a renewal', 18_000, (at: PeerClient, url: string) => at.leaseKeepAlive(url, LEASE, never)],
+    [
+      'a TTL',
+      18_000,
+      (at: PeerClient, url: string) => at.leaseTimeToLive(url, LEASE, false, never),
+    ],
+    ['a version', 7500, (at: PeerClient, url: string) => at.version(url, 1000)],
+  ])('with an election timeout of 15 s, waits for %s for %i ms', async (_, ms, ask) => {
+    const clock = new HandClock();
+    const tuned = new PeerClient({ clock, electionTimeoutMs: 15_000 });
+    onTestFinished(() => tuned.close());
+    using relay = await startRelay(node.url);
+    relay.freeze();
+    const failures: unknown[] = [];
+    ask(tuned, relay.url).catch((error: unknown) => failures.push(error));
+    await clock.advance(ms - 1);
+    expect(failures).toEqual([]);
+    await clock.advance(1);
+    expect(failures).toEqual([new Error('request timed out')]);
+  });
+
   it('returns the TTL, with or without keys', async () => {
     const keys = ['a' as Key, '\xff' as Key];
     const times = { ttl: 12, grantedTtl: 60, keys };
@@ -443,6 +465,19 @@ describe('/downgrade/enabled', () => {
 });
 
 describe('a peer request', () => {
+  it('for a promotion waits until there is room for its connection', async () => {
+    const count = { now: 0, most: 0 };
+    const around = async () => {
+      count.most = Math.max(count.most, ++count.now);
+      await null;
+      count.now--;
+      return { status: 200, headers: {}, body: Buffer.from('[]') };
+    };
+    const limited = new PeerClient({ clock: systemClock, around });
+    await Promise.all(Array.from({ length: 9 }, () => limited.promote(node.url, ID, null, never)));
+    expect(count.most).toBe(limits.forwardedPromotionsMax);
+  });
+
   it('times out without a response', async () => {
     answering({ downgradeEnabled: () => new Promise(() => {}) });
     const clock = new HandClock();

@@ -26,6 +26,7 @@ import { DecodeError, decode, encode } from '../codec/wire.ts';
 import type { Member } from '../replica/apply/members.ts';
 import { Dialer, type DialOptions } from './dialer.ts';
 import { exchange, type PeerResponse } from './exchange.ts';
+import { ForwardQueue } from './forward-queue.ts';
 import {
   CLUSTER_ID_MISMATCH,
   headerOf,
@@ -72,10 +73,12 @@ export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEn
 /** The timeout of requests whose caller passes only an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
 /**
- * The timeout of a forwarded lease renewal or TTL query. It is shorter than the request timeout, so
- * that the caller has time to retry on a new connection if a pooled one has died silently.
+ * A forwarded lease renewal or TTL query times out after this plus the election timeout. That is
+ * shorter than the request timeout, so that the caller has time to retry on a new connection if a
+ * pooled one has died silently.
  */
-const RENEWAL_TIMEOUT_MS = 4000;
+const RENEWAL_BASE_MS = 3000;
+const DEFAULT_ELECTION_TIMEOUT_MS = 1000;
 
 interface PeerRequestOptions {
   readonly method?: 'GET' | 'POST';
@@ -99,22 +102,37 @@ export type AroundRequest = (
 export class PeerClient {
   readonly #around: AroundRequest;
   readonly #dialer: Dialer;
+  readonly #sharedDialer: () => Dialer | null;
   readonly #clock: Pick<Clock, 'every'>;
+  readonly #electionTimeoutMs: number;
   readonly #renewalTimeoutMs: number;
+  readonly #promotions = new ForwardQueue(limits.forwardedPromotionsMax);
   readonly #closing = new AbortController();
 
   constructor(options: {
     readonly clock: Pick<Clock, 'every'>;
     readonly dialer?: Dialer;
+    /**
+     * Returns the transport's dialer while the transport runs, which then replaces `dialer`. Its
+     * probes keep a connection to each peer open, and its streams know the peers' addresses.
+     */
+    readonly sharedDialer?: () => Dialer | null;
+    /** An operator raises this for a slow network, so it also extends the short timeouts. */
+    readonly electionTimeoutMs?: number;
     readonly around?: AroundRequest | undefined;
     /**
-     * If false, forwarded lease requests do not get the short `RENEWAL_TIMEOUT_MS`, so they keep
-     * waiting on a silent connection, as etcd's do.
+     * If false, forwarded lease requests do not get the short renewal timeout, so they keep waiting
+     * on a silent connection, as etcd's do.
      */
     readonly followsNewLeader?: boolean;
   }) {
+    const { electionTimeoutMs = DEFAULT_ELECTION_TIMEOUT_MS } = options;
+    this.#electionTimeoutMs = electionTimeoutMs;
     this.#renewalTimeoutMs =
-      options.followsNewLeader === false ? TIMEOUT_MS_MAX : RENEWAL_TIMEOUT_MS;
+      options.followsNewLeader === false
+        ? TIMEOUT_MS_MAX
+        : RENEWAL_BASE_MS + Math.max(electionTimeoutMs, DEFAULT_ELECTION_TIMEOUT_MS);
+    this.#sharedDialer = options.sharedDialer ?? (() => null);
     this.#around = options.around ?? ((_url, send) => send());
     this.#clock = options.clock;
     allowManyListeners(this.#closing.signal);
@@ -129,8 +147,10 @@ export class PeerClient {
     return { memberId, clusterId, members: parseMembers(body.toString()) };
   }
 
+  /** Asks a member for its versions. It waits for at least half an election timeout. */
   async version(url: string, timeoutMs: number): Promise<PeerVersions> {
-    const { headers, body } = await this.#requestOk(url, '/version', { timeoutMs });
+    const options = { timeoutMs: Math.max(timeoutMs, this.#electionTimeoutMs / 2) };
+    const { headers, body } = await this.#requestOk(url, '/version', options);
     const { etcdserver, etcdcluster } = fieldsOf(body);
     if (typeof etcdserver !== 'string' || typeof etcdcluster !== 'string') {
       throw new Error('response has no version fields');
@@ -159,12 +179,14 @@ export class PeerClient {
     token: string | null,
     signal: AbortSignal,
   ): Promise<readonly Member[]> {
-    const response = await this.#forward(url, `/members/promote/${id}`, {
-      headers: token === null ? {} : { Authorization: token },
-      // Promotion is not idempotent, so use a new connection, on which `exchange` never retries.
-      connection: 'own',
-      signal,
-    });
+    const response = await this.#promotions.run(signal, () =>
+      this.#forward(url, `/members/promote/${id}`, {
+        headers: token === null ? {} : { Authorization: token },
+        // Promotion is not idempotent, so use a new connection, on which `exchange` never retries.
+        connection: 'own',
+        signal,
+      }),
+    );
     const text = response.body.toString();
     if (response.status === 408) throw errors.timeout;
     if (response.status === 404) throw errors.memberNotFound;
@@ -250,7 +272,7 @@ export class PeerClient {
     await this.#requestOk(url, '/ext/compare', { method: 'POST', timeoutMs });
   }
 
-  /** Closes the connections, and cancels every request that has no signal of its own. */
+  /** Closes its own connections, and cancels every request that has no signal of its own. */
   close(): void {
     this.#closing.abort();
     this.#dialer.close();
@@ -283,7 +305,7 @@ export class PeerClient {
 
   #send(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
     return exchange(
-      { dialer: this.#dialer, clock: this.#clock },
+      { dialer: this.#sharedDialer() ?? this.#dialer, clock: this.#clock },
       {
         url,
         path,

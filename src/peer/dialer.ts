@@ -7,12 +7,13 @@
 
 import { Agent, type ClientRequest, type RequestOptions, request } from 'node:http';
 import { connect, isIP, type OnReadOpts, type Socket } from 'node:net';
+import { limits } from '../base/limits.ts';
 import { joinHostPort, splitUrl } from '../config/url.ts';
 import { after, memberClock } from '../platform/clock.ts';
 import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
 import { forwardedBy, openTunnel } from '../platform/http-tunnel.ts';
-import { socketLookup } from '../platform/name-lookup.ts';
 import type { ClientTls, Target } from '../tls/client-tls.ts';
+import { ConnectedHosts } from './connected-hosts.ts';
 
 /** etcd's dial timeout when the election timeout has its default value. */
 const CONNECT_TIMEOUT_MS = 2000;
@@ -22,7 +23,8 @@ const TCP_KEEP_ALIVE_MS = 5000;
  * seconds and one heartbeat), so that a poll needs no new connection or TLS handshake.
  */
 const POOL_IDLE_MS = 4400;
-const POOL_IDLE_MAX = 16;
+/** The pool keeps all connections of a burst of forwarded lease requests for the next burst. */
+const POOL_IDLE_MAX = limits.forwardedRenewalsMax + limits.forwardedTtlsMax;
 const POOL_OPTIONS = { keepAlive: true, maxFreeSockets: POOL_IDLE_MAX, timeout: POOL_IDLE_MS };
 
 export interface DialOptions {
@@ -48,6 +50,7 @@ export class Dialer {
   readonly #connectTimeoutMs: number;
   /** TCP sockets with an unfinished TLS handshake. No request owns them; `close` destroys them. */
   readonly #opening = new Set<Socket>();
+  readonly #hosts = new ConnectedHosts();
   readonly #agent = new Agent(POOL_OPTIONS);
   readonly #tlsAgent = new Agent(POOL_OPTIONS);
 
@@ -59,7 +62,7 @@ export class Dialer {
     this.#connectTimeoutMs = connectTimeoutMs;
     this.#tls = tls;
     const local = localAddress === '' ? {} : { localAddress, family: isIP(localAddress) };
-    this.#socketOptions = { ...local, lookup: socketLookup };
+    this.#socketOptions = { ...local, lookup: this.#hosts.lookup };
     // An `Agent` opens its sockets with `createConnection`, which Node allows overriding.
     Object.assign(this.#tlsAgent, { createConnection: this.#connect });
   }
@@ -120,10 +123,8 @@ export class Dialer {
 
   /** Opens a connection without TLS. The caller must enforce the connect timeout. */
   connectPlain({ host, port, path }: Address, onread: OnReadOpts): Socket {
-    return connect({
-      ...(path === null ? { host, port, ...this.#socketOptions } : { path }),
-      onread,
-    });
+    if (path !== null) return connect({ path, onread });
+    return this.#hosts.track(host, connect({ host, port, ...this.#socketOptions, onread }));
   }
 
   /** Sets the connect timeout. Without it, dialing a dead or firewalled host takes minutes. */
@@ -167,7 +168,7 @@ export class Dialer {
             ...this.#socketOptions,
             timeout: this.#connectTimeoutMs,
           });
-    this.#opening.add(socket);
+    this.#opening.add(this.#hosts.track(proxy?.host ?? host, socket));
     return new Promise((resolve, reject) => {
       socket.on('error', reject).once('close', () => this.#opening.delete(socket));
       if (socket.connecting) this.#setConnectTimeout(socket).once('connect', () => resolve(socket));

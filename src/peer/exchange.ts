@@ -15,6 +15,8 @@ interface ExchangeOptions extends DialOptions {
   readonly signal: AbortSignal | null;
   /** Set if the request must not reach the peer twice. It is then never retried. */
   readonly isAtMostOnce?: boolean;
+  /** Called when the response begins, just before its connection becomes free. */
+  readonly onResponse?: (() => void) | undefined;
 }
 
 export interface PeerResponse {
@@ -77,6 +79,7 @@ function attempt(
       if (settle()) attempt(ports, options, true).then(resolve, reject);
     });
     request.on('response', (response) => {
+      options.onResponse?.();
       const chunks: Buffer[] = [];
       let bytes = 0;
       response.on('error', fail);

@@ -4,18 +4,21 @@
  *
  * One of etcd's two probers opens a connection for each probe. Such TLS handshakes would take most
  * of an idle member's CPU time, so our probes share a connection, and test a new one only every few
- * minutes.
+ * minutes. Forwarded lease requests use the shared connection too, and so need no handshake.
  */
 
 import { limits } from '../base/limits.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { type PeerContext, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
-import { exchange, reasonOf } from './exchange.ts';
+import type { DialOptions } from './dialer.ts';
+import { exchange, type PeerResponse, reasonOf } from './exchange.ts';
 
 /** The probe interval. It is below the dialer's idle timeout, so probes reuse their connection. */
 const PROBE_MS = 3000;
 const NEW_CONNECTION_MS = 300_000;
+/** Beyond this round-trip time, a forwarded request would often find a probe on the connection. */
+const FAR_MS = 20;
 const REPORT_MS = 30_000;
 const REPORT_UNHEALTHY_MS = 5000;
 const CLOCK_DRIFT_MS_MAX = 1000;
@@ -34,7 +37,7 @@ export class Prober {
   readonly #picker: UrlPicker;
   readonly #closing = new AbortController();
   #probedMs: number;
-  /** From this time on, each probe opens a new connection until one succeeds. */
+  /** From this time on, each probe also opens a new connection until one succeeds. */
   #connectDueMs: number;
   #reportDueMs: number;
   #isProbing = false;
@@ -74,22 +77,16 @@ export class Prober {
   }
 
   async #probe(): Promise<void> {
-    const { clock, dialTimeoutMs } = this.#context;
+    const { clock } = this.#context;
     const url = this.#picker.pick();
+    const connection = clock.monotonic() < this.#connectDueMs ? 'kept' : 'own';
+    // The shared connection would be closed as idle if it missed a probe.
+    if (connection === 'own') await this.#requestShared(url).catch(reasonOf);
     const startMs = clock.monotonic();
-    const connection = startMs < this.#connectDueMs ? 'kept' : 'own';
     try {
-      const { status, body } = await exchange(this.#context, {
-        url,
-        method: 'GET',
-        path: '/raft/probing',
-        headers: {},
-        connection,
-        body: NO_BODY,
-        timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
-        responseBytesMax: limits.peerErrorBodyBytesMax,
-        signal: this.#closing.signal,
-      });
+      const { status, body } = await (connection === 'own'
+        ? this.#request(url, 'own')
+        : this.#requestShared(url));
       if (status !== 200) throw new Error(`got unexpected HTTP status code ${status} from ${url}`);
       this.#record(clock.monotonic() - startMs, remoteTime(body.toString()));
       if (connection === 'own') this.#connectDueMs = startMs + NEW_CONNECTION_MS;
@@ -98,6 +95,36 @@ export class Prober {
       this.#error = reasonOf(error);
       this.#picker.unreachable(url);
     }
+  }
+
+  /**
+   * Probes on a pooled connection. A far peer gets a second probe just before that connection is
+   * free again, which keeps a second one open. One of the two is then always free.
+   */
+  #requestShared(url: string): Promise<PeerResponse> {
+    const keepSpare = (): void => {
+      this.#context.boundary.run('peers', () => this.#request(url, 'kept').catch(reasonOf));
+    };
+    return this.#request(url, 'kept', this.#roundTripMs > FAR_MS ? keepSpare : undefined);
+  }
+
+  #request(
+    url: string,
+    connection: DialOptions['connection'],
+    onResponse?: () => void,
+  ): Promise<PeerResponse> {
+    return exchange(this.#context, {
+      url,
+      method: 'GET',
+      path: '/raft/probing',
+      headers: {},
+      connection,
+      body: NO_BODY,
+      timeoutMs: this.#context.dialTimeoutMs + SOCKET_TIMEOUT_MS,
+      responseBytesMax: limits.peerErrorBodyBytesMax,
+      signal: this.#closing.signal,
+      onResponse,
+    });
   }
 
   #record(roundTripMs: number, remoteMs: number): void {

@@ -354,6 +354,26 @@ it('the peer prober reuses one connection, and opens a new one after five minute
   expect(new Set(sockets).size).toBe(1);
   await probeAfter(300_000);
   expect(new Set(sockets).size).toBe(2);
+  // The shared connection has not missed its probe.
+  expect(sockets.filter((socket) => socket === sockets[0])).toHaveLength(6);
+});
+
+it('the peer prober keeps two connections to a far peer', async () => {
+  const clock = new HandClock();
+  const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
+  const sockets: Socket[] = [];
+  b.server.prependListener('request', ({ socket }) => {
+    sockets.push(socket);
+    clock.stall(50);
+  });
+  const prober = new Prober(a.transport.context, b.id, [b.url]);
+  for (const probes of [1, 3, 5, 7]) {
+    await clock.advance(3000);
+    prober.tick(clock.monotonic());
+    await eventually(() => sockets.length === probes && clock.timerCount === 2);
+  }
+  const uses = [...new Set(sockets)].map((one) => sockets.filter((each) => each === one).length);
+  expect(uses).toEqual([4, 3]);
 });
 
 it('the peer prober reports the round-trip time of a probe in seconds', async () => {

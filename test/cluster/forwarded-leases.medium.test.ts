@@ -1,0 +1,112 @@
+// Lease requests that a follower forwards on real sockets, to a leader whose peer URL is a name.
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import type { IncomingMessage } from 'node:http';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { must } from '../../src/base/assert.ts';
+import type { LeaseId } from '../../src/base/types.ts';
+import { keyOf } from '../../src/client/kv/pairs.ts';
+import { unaryMethods } from '../../src/client/rpc.ts';
+import { configFromOptions } from '../../src/config/options.ts';
+import { silentLog } from '../../src/log/log.ts';
+import { startMember } from '../../src/member/member.ts';
+import { MemoryDataDir } from '../../src/member/storage.ts';
+import { systemClock } from '../../src/platform/clock.ts';
+import { FaultProxy } from '../../src/platform/fault-proxy.ts';
+import { nameLookup } from '../../src/platform/name-lookup.ts';
+import { Authority } from '../support/certificates.ts';
+import { Connection } from '../support/grpc.ts';
+import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { startProxy } from '../support/proxies.ts';
+import { until } from '../support/until.ts';
+
+const id = 1n as LeaseId;
+const { leaseGrant, leaseKeepAlive, leaseTimeToLive, status } = unaryMethods;
+
+/** Starts two members with a lease. Their peer traffic passes through `link`. */
+async function twoMembers(scheme: 'http' | 'https', settings: object = {}) {
+  const authority = new Authority();
+  const { certFile: peerCertFile, keyFile: peerKeyFile } = authority.issue();
+  const tls = { peerCertFile, peerKeyFile, peerTrustedCaFile: authority.certFile };
+  const link = new FaultProxy();
+  onTestFinished(() => link.close());
+  const addresses = await Promise.all(
+    (await freeAddresses(2)).map(async (address) => {
+      const peerUrl = address.peerUrl.replace('http', scheme);
+      const advertisedPeerUrl = (await link.forward(peerUrl)).replace('127.0.0.1', 'localhost');
+      return { ...address, peerUrl, advertisedPeerUrl };
+    }),
+  );
+  const starts = addresses.map(async ({ name, url, peerUrl, advertisedPeerUrl }) => {
+    const { config } = configFromOptions({
+      ...{ name, listenClientUrls: [url], advertiseClientUrls: [url] },
+      ...{ listenPeerUrls: [peerUrl], initialAdvertisePeerUrls: [advertisedPeerUrl] },
+      initialCluster: initialClusterOf(addresses),
+      ...(scheme === 'https' ? tls : {}),
+      ...settings,
+    });
+    const member = await startMember({
+      ...{ config, log: silentLog(), clock: systemClock, memory: new MemoryDataDir() },
+      bootstrapsTogether: true,
+      wrapPeers: (peers) => peers,
+      onFatal: (error) => expect.unreachable(String(error)),
+      onRemoved: () => expect.unreachable(),
+    });
+    const connection = new Connection(url);
+    onTestFinished(() => {
+      connection.close();
+      return member.close('together');
+    });
+    const { header, leader } = await connection.call(status, {});
+    return { url, peerUrl, connection, isLeader: header?.memberId === leader };
+  });
+  const members = await Promise.all(starts);
+  const [leader, follower] = [true, false].map((leads) =>
+    members.find(({ isLeader }) => isLeader === leads),
+  );
+  await leader?.connection.call(leaseGrant, { id, ttl: 600 });
+  return { link, leader: must(leader, 'one leads'), follower: must(follower, 'one follows') };
+}
+
+it('lease requests use the TLS connection that probes keep open', async () => {
+  const { leader, follower } = await twoMembers('https');
+  const requests: { url: string | undefined; port: number | undefined }[] = [];
+  const onRequest = (message: unknown): void => {
+    const { url, socket } = (message as { request: IncomingMessage }).request;
+    if (leader.peerUrl.endsWith(`:${socket.localPort}`))
+      requests.push({ url, port: socket.remotePort });
+  };
+  subscribe('http.server.response.finish', onRequest);
+  onTestFinished(() => void unsubscribe('http.server.response.finish', onRequest));
+  const portsOf = (path: string) => requests.flatMap(({ url, port }) => (url === path ? port : []));
+  await until('the follower has probed the leader', () => portsOf('/raft/probing').length > 0);
+  // This read follows the probe's response through the link, so the probe has ended after it.
+  await follower.connection.call(unaryMethods.range, { key: keyOf('a') });
+  await follower.connection.call(leaseKeepAlive, { id });
+  await follower.connection.call(leaseTimeToLive, { id });
+  const [probed] = portsOf('/raft/probing');
+  expect([portsOf('/leases'), portsOf('/leases/internal')]).toEqual([[probed], [probed]]);
+});
+
+it.each([
+  ['http', 'is silent', () => new Promise<never>(() => {})],
+  ['https', 'fails', () => Promise.reject(new Error('ESERVFAIL'))],
+] as const)('lease requests get new %s connections while DNS %s', async (scheme, _, lookUp) => {
+  const { follower } = await twoMembers(scheme);
+  const addresses = vi.spyOn(nameLookup, 'addresses').mockImplementation(lookUp);
+  onTestFinished(() => addresses.mockRestore());
+  const calls = Array.from({ length: 10 }, () => [
+    follower.connection.call(leaseKeepAlive, { id }).then(({ ttl }) => ttl),
+    follower.connection.call(leaseTimeToLive, { id }).then(({ grantedTtl }) => grantedTtl),
+  ]);
+  expect(new Set(await Promise.all(calls.flat()))).toEqual(new Set([600]));
+  expect(addresses).toHaveBeenCalledWith('localhost');
+});
+
+it('a renewal may take over four seconds if the election timeout is raised, also through grpc-proxy', async () => {
+  const { link, follower } = await twoMembers('http', { electionTimeout: 5000 });
+  await using proxy = await startProxy('grpc-proxy', `--endpoints=${follower.url}`);
+  const connection = new Connection(proxy.url);
+  onTestFinished(() => connection.close());
+  link.delay(2100);
+  expect(await connection.call(leaseKeepAlive, { id })).toMatchObject({ ttl: 600 });
+}, 60_000);
