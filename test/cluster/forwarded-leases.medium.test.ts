@@ -67,17 +67,22 @@ async function twoMembers(scheme: 'http' | 'https', settings: object = {}) {
   return { link, leader: must(leader, 'one leads'), follower: must(follower, 'one follows') };
 }
 
-it('lease requests use the TLS connection that probes keep open', async () => {
-  const { leader, follower } = await twoMembers('https');
-  const requests: { url: string | undefined; port: number | undefined }[] = [];
+/** Records the responses at a peer URL. The result lists the source ports of a path's requests. */
+function watchRequests(peerUrl: string): (path: string) => number[] {
+  const requests: { url: string | undefined; port: number }[] = [];
   const onRequest = (message: unknown): void => {
     const { url, socket } = (message as { request: IncomingMessage }).request;
-    if (leader.peerUrl.endsWith(`:${socket.localPort}`))
-      requests.push({ url, port: socket.remotePort });
+    if (peerUrl.endsWith(`:${socket.localPort}`))
+      requests.push({ url, port: socket.remotePort ?? 0 });
   };
   subscribe('http.server.response.finish', onRequest);
   onTestFinished(() => void unsubscribe('http.server.response.finish', onRequest));
-  const portsOf = (path: string) => requests.flatMap(({ url, port }) => (url === path ? port : []));
+  return (path) => requests.flatMap(({ url, port }) => (url === path ? port : []));
+}
+
+it('lease requests use the TLS connection that probes keep open', async () => {
+  const { leader, follower } = await twoMembers('https');
+  const portsOf = watchRequests(leader.peerUrl);
   await until('the follower has probed the leader', () => portsOf('/raft/probing').length > 0);
   // This read follows the probe's response through the link, so the probe has ended after it.
   await follower.connection.call(unaryMethods.range, { key: keyOf('a') });
@@ -91,7 +96,10 @@ it.each([
   ['http', 'is silent', () => new Promise<never>(() => {})],
   ['https', 'fails', () => Promise.reject(new Error('ESERVFAIL'))],
 ] as const)('lease requests get new %s connections while DNS %s', async (scheme, _, lookUp) => {
-  const { follower } = await twoMembers(scheme);
+  const { link, leader, follower } = await twoMembers(scheme);
+  const portsOf = watchRequests(leader.peerUrl);
+  // The delay makes the requests overlap, so that they cannot share the pooled connections.
+  link.delay(100);
   const addresses = vi.spyOn(nameLookup, 'addresses').mockImplementation(lookUp);
   onTestFinished(() => addresses.mockRestore());
   const calls = Array.from({ length: 10 }, () => [
@@ -99,7 +107,21 @@ it.each([
     follower.connection.call(leaseTimeToLive, { id }).then(({ grantedTtl }) => grantedTtl),
   ]);
   expect(new Set(await Promise.all(calls.flat()))).toEqual(new Set([600]));
-  expect(addresses).toHaveBeenCalledWith('localhost');
+  expect(new Set([...portsOf('/leases'), ...portsOf('/leases/internal')]).size).toBeGreaterThan(10);
+});
+
+it('the renewals of one stream of the JSON gateway overlap', async () => {
+  const { link, leader, follower } = await twoMembers('http');
+  const portsOf = watchRequests(leader.peerUrl);
+  const ids = Array.from({ length: 20 }, (_, i) => i + 2);
+  for (const one of ids)
+    await leader.connection.call(leaseGrant, { id: BigInt(one) as LeaseId, ttl: 600 });
+  link.delay(100);
+  const body = ids.map((ID) => JSON.stringify({ ID })).join('\n');
+  const response = await fetch(`${follower.url}/v3/lease/keepalive`, { method: 'POST', body });
+  const lines = (await response.text()).trim().split('\n');
+  expect(lines.map((line) => Number(JSON.parse(line).result.ID))).toEqual(ids);
+  expect(new Set(portsOf('/leases')).size).toBeGreaterThan(10);
 });
 
 it('a renewal may take over four seconds if the election timeout is raised, also through grpc-proxy', async () => {

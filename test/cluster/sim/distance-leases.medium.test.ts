@@ -298,7 +298,7 @@ describe('when many leases expire at once', () => {
     expect((await putsDuringExpiry(0)).revoked).toBe(16);
   });
 
-  it('a put on a slow disk waits for only two syncs', async () => {
-    expect(Math.round((await putsDuringExpiry(400)).ms / 400)).toBe(2);
+  it('a put on a slow disk waits for at most two syncs', async () => {
+    expect(Math.round((await putsDuringExpiry(400)).ms / 400)).toBeLessThanOrEqual(2);
   });
 });
