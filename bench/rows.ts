@@ -6,6 +6,7 @@ import { AGED } from './aged/rows.ts';
 import { BUSY_TLS } from './busy-tls.ts';
 import { DCS } from './dcs.ts';
 import { DISCOVERY } from './discovery.ts';
+import { FAR } from './far.ts';
 import { MATRIX } from './faults/rows.ts';
 import { FLEET } from './fleet.ts';
 import { GATEWAY } from './gateway.ts';
@@ -94,6 +95,7 @@ export const ROWS: readonly Row[] = [
   ...AGED,
   HEARTBEAT,
   ...JOIN,
+  ...FAR,
   NEIGHBOUR,
   ...MATRIX,
   ...DCS,
