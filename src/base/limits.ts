@@ -188,8 +188,12 @@ export const limits = {
   watchesPerStreamMax: 100_000,
   /** A proxy encodes events in chunks of this size, which are also its fragments. */
   proxyChunkBytesMax: 1 * MIB,
-  /** The most upstream watch streams that a proxy pauses. Each may buffer its 4 MiB window. */
-  proxyPausedStreamsMax: Math.floor(withinMemory(512 * MIB, 1 / 8) / (4 * MIB)),
+  /** The flow-control window of a proxy's upstream watch streams with a token. */
+  proxyWatchWindowBytes: 256 * KIB,
+  /** The events that a proxy queues for one reading client without a token, beyond its stream. */
+  proxyBacklogBytesMax: withinMemory(64 * MIB, 1 / 16),
+  /** The total of those events. Stalled clients with a token may hold as much. */
+  proxyBacklogsBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** The most keys that a long task, such as a large range read, visits before it may yield. */
   stepKeysMax: 500,
   /** The number of events that a lookup in a watch's history visits or sorts in one step. */

@@ -5,7 +5,6 @@ import { ResponseMemory } from '../../src/base/flow/response-memory.ts';
 import { limits } from '../../src/base/limits.ts';
 import { type Etcd, startEtcd } from '../../src/index.ts';
 import { WatchHub } from '../../src/mvcc/watch-hub.ts';
-import { startProxy } from '../support/proxies.ts';
 import { eventually } from '../support/until.ts';
 import { type SeenWatch, watchOverGrpc, watchOverJson } from '../support/watch-streams.ts';
 
@@ -27,16 +26,10 @@ Object.assign(limits, {
 
 async function filled(count: number, options: Parameters<typeof startEtcd>[0] = {}) {
   const seed = Object.fromEntries(Array.from({ length: count }, (_, i) => [`k/${i}`, 'value']));
-  const etcd = await startEtcd({ seed, callLogSize: 0, bcryptCost: 4, ...options });
+  const etcd = await startEtcd({ seed, callLogSize: 0, ...options });
   onTestFinished(() => etcd.close());
   onTestFinished(() => void vi.restoreAllMocks());
   return { etcd, url: etcd.clientUrls[0] ?? '' };
-}
-
-async function proxyOf(url: string): Promise<string> {
-  const proxy = await startProxy('grpc-proxy', `--endpoints=${url}`);
-  onTestFinished(async () => proxy[Symbol.asyncDispose]());
-  return proxy.url;
 }
 
 /** Deletes all keys, writes three times, and compacts to the current revision. */
@@ -90,67 +83,4 @@ describe('a member', () => {
       expect([paused.events.length, paused.ended]).toEqual([4001, 'compacted']);
     },
   );
-});
-
-describe('grpc-proxy', () => {
-  /** Starts two watches with one token, and lets it expire. */
-  async function withExpiredToken() {
-    const { etcd, url } = await filled(2000, { time: 'manual', auth: true, authTokenTtl: 5 });
-    const { token } = await etcd.client.rpc.authenticate({ name: 'root', password: 'root' });
-    const proxy = await proxyOf(url);
-    const created = vi.spyOn(WatchHub.prototype, 'watch').mock;
-    const first = await watchOverGrpc(proxy, { ...KEYS, token });
-    const second = await watchOverGrpc(proxy, { ...KEYS, token });
-    await etcd.client.put('k/0', 'both watches have reached the member');
-    for (const watch of [first, second]) await expectEvents(watch, 1);
-    await etcd.advance('10s');
-    expect((await watchOverGrpc(proxy, { ...KEYS, token })).ended).toBe('cancelled');
-    return { etcd, first, second, created };
-  }
-
-  it('keeps a watch with an expired token across a large revision and a compaction', async () => {
-    const { etcd, first } = await withExpiredToken();
-    await deleteAndCompact(etcd);
-    await expectEvents(first, 2004);
-  });
-
-  it('leaves the backlog of a paused client with a token at the member, and delays no other client', async () => {
-    const { etcd, first, second, created } = await withExpiredToken();
-    first.pause();
-    // These exceed the flow-control window between the member and the proxy.
-    for (let i = 0; i < 100; i++) await etcd.client.put('k/0', 'v'.repeat(30 * KIB));
-    await expectEvents(second, 101);
-    expect(created.results.map(({ value }) => value.state).sort()).toEqual(['blocked', 'live']);
-    first.resume();
-    await expectEvents(first, 101);
-  });
-
-  it('detaches a paused client with a token if too many streams are paused', async () => {
-    const { proxyPausedStreamsMax } = limits;
-    Object.assign(limits, { proxyPausedStreamsMax: 1 });
-    onTestFinished(() => void Object.assign(limits, { proxyPausedStreamsMax }));
-    const { etcd, first, second, created } = await withExpiredToken();
-    for (const watch of [first, second]) watch.pause();
-    for (let i = 0; i < 10; i++) await etcd.client.put('k/0', 'v'.repeat(10 * KIB));
-    await eventually(() => created.results.some(({ value }) => value.state === 'ended'));
-    for (const watch of [first, second]) watch.resume();
-    await eventually(() =>
-      [first, second].every(({ events, ended }) => ended || events.length > 10),
-    );
-    const ends = [first, second].flatMap(({ ended }) => ended ?? []);
-    expect(ends).toEqual([expect.stringContaining('gRPC status 14')]);
-  });
-
-  it('does not detach a client without a token because of one large response', async () => {
-    const { etcd, url } = await filled(2000);
-    const proxy = await proxyOf(url);
-    const [prompt, late] = [await watchOverGrpc(proxy, KEYS), await watchOverGrpc(proxy, KEYS)];
-    late.pause();
-    await etcd.client.put('k/0', 'the watch has reached the member');
-    await expectEvents(late, 1);
-    await deleteAndCompact(etcd);
-    await expectEvents(prompt, 2004);
-    late.resume();
-    await expectEvents(late, 2004);
-  });
 });

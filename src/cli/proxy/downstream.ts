@@ -69,12 +69,11 @@ export class Downstream {
 
   /** Whether too many response bytes are buffered because the client reads too slowly. */
   get isFull(): boolean {
-    return this.excessBytes > 0;
+    return this.bufferedBytes > this.account.connection.memory.streamBytesMax;
   }
 
-  /** The response bytes that are buffered beyond the stream's limit. */
-  get excessBytes(): number {
-    return this.#call.bufferedBytes - this.account.connection.memory.streamBytesMax;
+  get bufferedBytes(): number {
+    return this.#call.bufferedBytes;
   }
 
   /** Returns up to `count` requests, waiting while `isFull`. Returns none at the end of input. */

@@ -25,6 +25,7 @@ import { monitoring, type Page } from './monitoring.ts';
 import { listProxies, stayRegistered } from './registry.ts';
 import { listenerTls, upstreamTls } from './security.ts';
 import { Services } from './services.ts';
+import { TokenConnection } from './token-connection.ts';
 import { Upstream } from './upstream.ts';
 
 const TICK_MS = 100;
@@ -42,23 +43,22 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
     log.warn(`--${name} has no effect`);
   const tls = upstreamTls(call, log);
   const endpoints = await endpointsOf(call, flag('cacert'), log);
-  const connection = new Connection(
-    endpoints.map(({ url }) => url),
-    {
-      tls,
-      proxyEnv: process.env,
-      requestBytesMax: positive('max-send-bytes', MESSAGE_BYTES_MAX),
-      answerBytesMax: positive('max-recv-bytes', 2 ** 31 - 1),
-      keepAlive: {
-        intervalMs: Math.max(PING_MS_MIN, positive('dial-keepalive-time', 0)),
-        timeoutMs: positive('dial-keepalive-timeout', PING_MS_MIN),
-      },
+  const options = {
+    tls,
+    proxyEnv: process.env,
+    requestBytesMax: positive('max-send-bytes', MESSAGE_BYTES_MAX),
+    answerBytesMax: positive('max-recv-bytes', 2 ** 31 - 1),
+    keepAlive: {
+      intervalMs: Math.max(PING_MS_MIN, positive('dial-keepalive-time', 0)),
+      timeoutMs: positive('dial-keepalive-timeout', PING_MS_MIN),
     },
-    programRuntime,
-  );
+  };
+  const urls = endpoints.map(({ url }) => url);
+  const connection = new Connection(urls, options, programRuntime);
+  const tokenConnection = new TokenConnection(connection, options);
   const boundary = new Boundary(log);
   const namespace = keyOf(flag('namespace'));
-  const upstream = new Upstream(connection, namespace, boundary);
+  const upstream = new Upstream(connection, tokenConnection, namespace, boundary);
   const keys = new Namespace(connection, namespace);
   const registration = {
     address: flag('advertise-client-url'),
@@ -86,6 +86,7 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
     url: listeners.url,
     async [Symbol.asyncDispose]() {
       await listeners[Symbol.asyncDispose]();
+      tokenConnection.close();
       connection.close();
     },
   };

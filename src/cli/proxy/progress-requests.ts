@@ -6,7 +6,7 @@
 import type { Stop } from '../../base/ports.ts';
 import type { Waits } from '../../client/waits.ts';
 import type { WatchResponse } from '../../codec/gen/etcdserverpb.ts';
-import type { Watcher } from './watch-groups.ts';
+import type { Watcher } from './upstream-watch.ts';
 
 /** The retry interval. A member ignores progress requests while a stream has an unsynced watch. */
 const RETRY_MS = 100;

@@ -19,6 +19,7 @@ import type { MethodSchema } from '../../codec/schema.ts';
 import { decode, encode } from '../../codec/wire.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import { KeepAliveStream } from '../../server/services/lease-stream.ts';
+import { BacklogMemory } from './backlog.ts';
 import { Batcher } from './batcher.ts';
 import { Downstream } from './downstream.ts';
 import { RangeCache } from './range-cache.ts';
@@ -49,11 +50,14 @@ const LEADER_CHECK_MS = 2000;
 export class Services {
   readonly cache: RangeCache;
   readonly groups: WatchGroups;
+  readonly backlogs = new BacklogMemory();
   readonly #upstream: Upstream;
   readonly #options: ServiceOptions;
   readonly #routes = new Map<string, { readonly row: MethodSchema; readonly raw: RawMethod }>();
   readonly #renewals = new Batcher<pb.LeaseKeepAliveResponse>();
   readonly #watching = new Set<Downstream>();
+  /** The members with watches that had no leader at the last check, while another member had. */
+  #cutOff: readonly string[] = [];
 
   constructor(upstream: Upstream, options: ServiceOptions) {
     this.#upstream = upstream;
@@ -84,8 +88,22 @@ export class Services {
       for (const client of failures > 1 ? this.#watching : []) {
         if ('hasleader' in client.metadata) client.end(errors.noLeader);
       }
+      if (isDown) this.#cutOff = [];
+      else await this.#leaveCutOffMembers();
       await waits.pause(LEADER_CHECK_MS).catch(expectClientError);
     }
+  }
+
+  /** Moves watches with a token off the members that fail two checks in a row. They get no events. */
+  async #leaveCutOffMembers(): Promise<void> {
+    const { tokenConnection } = this.#upstream;
+    const cutOff: string[] = [];
+    for (const url of tokenConnection.formerEndpoints) {
+      if ((await this.#upstream.problem(url)) === null) continue;
+      if (this.#cutOff.includes(url)) tokenConnection.leave(url);
+      else cutOff.push(url);
+    }
+    this.#cutOff = cutOff;
   }
 
   async #route(path: string, client: Downstream): Promise<void> {
@@ -164,7 +182,7 @@ export class Services {
   #watch(client: Downstream): Promise<void> {
     this.#watching.add(client);
     client.signal.addEventListener('abort', () => this.#watching.delete(client));
-    return new WatchStream(client, this.#upstream, this.groups).serve();
+    return new WatchStream(client, this.#upstream, this).serve();
   }
 
   async #keepAlive(client: Downstream): Promise<void> {

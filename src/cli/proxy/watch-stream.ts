@@ -1,11 +1,16 @@
 /**
- * Serves one client's Watch stream in the proxy. It authorizes watches, assigns their IDs, sends
- * their events and progress, and pauses them while the client reads too slowly.
+ * Serves one client's Watch stream in the proxy. It authorizes watches, assigns their IDs, and
+ * sends their events and progress.
+ *
+ * What the client cannot take yet waits in its backlog. With a token, that pauses the upstream
+ * stream. Without one, the upstream watches are shared, so the backlog grows until it is full or
+ * the client stalls. Its watchers are then detached, and later catch up from history.
  */
 
 import { errors } from '../../base/errors.ts';
-import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
+import type { Message } from '../../base/message.ts';
+import type { Stop } from '../../base/ports.ts';
 import { ClientError } from '../../client/errors.ts';
 import { NO_END } from '../../client/kv/pairs.ts';
 import { isInconclusive } from '../../client/transport/retry.ts';
@@ -20,48 +25,67 @@ import {
 import { decode } from '../../codec/wire.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { statusText } from '../commands/status-text.ts';
+import { Backlog, type BacklogMemory, type Entry } from './backlog.ts';
 import type { Downstream } from './downstream.ts';
 import { type EventChunk, responseOf } from './event-chunks.ts';
 import { ProgressRequests } from './progress-requests.ts';
+import { TokenWatches } from './token-watches.ts';
 import type { Upstream } from './upstream.ts';
-import type { Source, Watcher, WatchGroups } from './watch-groups.ts';
+import { upstreamFailure, type Watcher } from './upstream-watch.ts';
+import type { WatchGroups } from './watch-groups.ts';
+
+/** A response for a watcher. One without messages marks when to attach its watcher again. */
+interface Pending extends Entry {
+  readonly watcher: Watcher;
+  /** The watcher's `next` revision before this response. */
+  readonly from: number;
+  readonly isLast: boolean;
+}
+
+/** What all streams of a proxy share. */
+interface Shared {
+  readonly groups: WatchGroups;
+  readonly backlogs: BacklogMemory;
+}
 
 export class WatchStream {
   readonly #client: Downstream;
   readonly #upstream: Upstream;
-  readonly #groups: WatchGroups;
-  readonly #source: Source;
+  readonly #shared: Shared;
+  readonly #source: TokenWatches | WatchGroups;
   readonly #watchers = new Map<number, Watcher>();
-  /** Watchers detached from their groups until the client has read its buffered responses. */
-  readonly #blocked = new Set<Watcher>();
-  readonly #queue: WatcherQueue<Watcher>;
+  readonly #backlog: Backlog<Pending>;
+  /** The detached watchers, each with its place in the backlog. */
+  readonly #detached = new Map<Watcher, Pending>();
   readonly #progress: ProgressRequests;
   #header: ResponseHeader = decode(decodeResponseHeader, new Uint8Array(0));
   #nextId = 0;
-  /** The largest response that is part of the client's current backlog. */
-  #largestBytes = 0;
+  #resumeUpstream: Stop | undefined;
+  /** Ends the wait for the member to create a watch. */
+  #stopCreating: Stop | undefined;
 
-  constructor(client: Downstream, upstream: Upstream, groups: WatchGroups) {
+  constructor(client: Downstream, upstream: Upstream, shared: Shared) {
+    const { token } = client.metadata;
     this.#client = client;
     this.#upstream = upstream;
-    this.#groups = groups;
-    this.#source = groups.sourceFor(client.metadata['token']);
+    this.#shared = shared;
+    this.#source = token === undefined ? shared.groups : new TokenWatches(upstream, token);
     this.#progress = new ProgressRequests(upstream.connection.waits, {
       watchers: this.#watchers,
-      requestProgress: () => groups.requestProgress(this.#source),
+      requestProgress: () => this.#source.requestProgress(),
       send: (response) => this.#send(response),
+    });
+    client.account.kind = 'watch';
+    this.#backlog = new Backlog(client, shared.backlogs, {
+      isObsolete: ({ watcher }) => !this.#has(watcher),
+      send: (pending) => this.#sendQueued(pending),
+      onStall: () => this.#onStall(),
     });
     client.signal.addEventListener('abort', () => {
       for (const id of this.#watchers.keys()) this.#forget(id);
+      shared.backlogs.deleteStalled(this.#evict);
+      this.#stopCreating?.();
     });
-    client.account.kind = 'watch';
-    const resume = (watcher: Watcher): void => groups.attach(watcher, watcher.next - 1);
-    this.#queue = new WatcherQueue(client.account, resume);
-    client.onDrain = () => {
-      groups.resume(this.#source);
-      for (const watcher of this.#blocked) resume(watcher);
-      this.#blocked.clear();
-    };
   }
 
   /** Handles requests until the client half-closes. As in etcd, its watches keep running. */
@@ -82,28 +106,53 @@ export class WatchStream {
 
   async #create(given: WatchCreateRequest): Promise<void> {
     const request = { ...given, key: given.key || NO_END };
-    const cancelReason = (await this.#denial(request)) ?? this.#problem(request);
+    const refusal = (await this.#denial(request)) ?? this.#problem(request);
     if (this.#client.signal.aborted) return;
-    if (cancelReason !== null) {
-      return this.#send({ watchId: NO_WATCH_ID, created: true, canceled: true, cancelReason });
+    if (refusal !== null) return this.#refuse(refusal);
+    const watcher = this.#add(request);
+    const source = this.#source;
+    if (!(source instanceof TokenWatches)) {
+      source.attach(watcher, this.#header.revision);
+      return this.#confirm(watcher, null);
     }
+    // The token may expire at any moment, so only the member can confirm this watch.
+    await new Promise<void>((resolve) => {
+      this.#stopCreating = resolve;
+      source.create(watcher, this.#header.revision, (reason) => {
+        this.#confirm(watcher, reason);
+        resolve();
+      });
+    });
+  }
+
+  #add(request: WatchCreateRequest): Watcher {
     while (this.#watchers.has(this.#nextId)) this.#nextId++;
-    const watchId = request.watchId || this.#nextId++;
     const watcher: Watcher = {
-      source: this.#source,
+      id: request.watchId || this.#nextId++,
       request,
       next: request.startRevision,
-      deliver: (response, chunks) => this.#deliver(watcher, watchId, response, chunks),
+      deliver: (response, chunks) => this.#deliver(watcher, response, chunks),
       report: (response) => {
-        if (!this.#client.isFull) this.#progress.report(watcher, response);
+        if (!this.#client.isFull && this.#backlog.isEmpty) this.#progress.report(watcher, response);
       },
       fail: (error) => this.#client.end(error),
     };
-    this.#watchers.set(watchId, watcher);
+    this.#watchers.set(watcher.id, watcher);
     this.#progress.add(watcher);
-    this.#groups.attach(watcher, this.#header.revision);
-    const revision = request.startRevision === 0 ? watcher.next - 1 : this.#header.revision;
-    this.#send({ header: { ...this.#header, revision }, watchId, created: true });
+    return watcher;
+  }
+
+  #confirm({ id, request, next }: Watcher, refusal: string | null): void {
+    if (refusal !== null) {
+      this.#refuse(refusal);
+      return this.#forget(id);
+    }
+    const revision = request.startRevision === 0 ? next - 1 : this.#header.revision;
+    this.#send({ header: { ...this.#header, revision }, watchId: id, created: true });
+  }
+
+  #refuse(cancelReason: string): void {
+    this.#send({ watchId: NO_WATCH_ID, created: true, canceled: true, cancelReason });
   }
 
   async #denial(request: WatchCreateRequest): Promise<string | null> {
@@ -126,40 +175,71 @@ export class WatchStream {
     return isTaken ? 'mvcc: duplicate watch ID provided on the WatchStream' : null;
   }
 
-  #deliver(
-    watcher: Watcher,
-    watchId: number,
-    response: WatchResponse,
-    chunks: readonly EventChunk[],
-  ): boolean {
-    const { header, canceled } = response;
-    const turnBytes = this.#queue.leave(watcher);
-    const bytes = chunks.reduce((sum, chunk) => sum + chunk.bytes.length, 0);
-    if (canceled) {
-      this.#send({ ...response, watchId });
-      this.#forget(watchId);
-    } else if (this.#mustDetach()) {
-      this.#blocked.add(watcher);
+  /** Returns false if the watcher has to be detached instead. */
+  #deliver(watcher: Watcher, response: WatchResponse, chunks: readonly EventChunk[]): boolean {
+    const messages = messagesFor(watcher, response, chunks);
+    if (messages.length === 0) return true;
+    const bytes = messages.reduce((sum, { length }) => sum + length, 0);
+    const pending = { watcher, from: watcher.next, messages, bytes, isLast: response.canceled };
+    if (this.#backlog.admits(bytes)) this.#sendNow(pending);
+    else if (this.#source instanceof TokenWatches) {
+      this.#resumeUpstream ??= this.#source.pause();
+      this.#backlog.push(pending);
+    } else if (this.#backlog.hasRoom) this.#backlog.push(pending);
+    else {
+      this.#markDetached(pending);
       return false;
-    } else if (!this.#client.account.admit(bytes, turnBytes)) {
-      this.#queue.wait(watcher, bytes);
-      return false;
-    } else if (chunks.length > 0) {
-      this.#largestBytes = Math.max(bytes, this.#client.isFull ? this.#largestBytes : 0);
-      const parts = watcher.request.fragment ? chunks.map((chunk) => [chunk]) : [chunks];
-      for (const part of parts)
-        this.#send({ header, watchId, fragment: part !== parts.at(-1) }, part);
-    } else if (watcher.request.progressNotify) this.#send({ header, watchId });
-    if (this.#client.isFull) this.#groups.pause(this.#source);
+    }
     return true;
   }
 
-  /**
-   * Whether the client is too slow for a source that cannot be paused. One large response fills the
-   * stream of even the fastest client, so it does not count.
-   */
-  #mustDetach(): boolean {
-    return this.#client.excessBytes > this.#largestBytes && !this.#groups.pause(this.#source);
+  #sendNow({ watcher, messages, isLast }: Pending): void {
+    for (const message of messages) this.#client.send(message);
+    if (isLast) this.#forget(watcher.id);
+  }
+
+  #sendQueued(pending: Pending): void {
+    const { watcher, messages } = pending;
+    this.#shared.backlogs.deleteStalled(this.#evict);
+    if (messages.length === 0) {
+      this.#detached.delete(watcher);
+      this.#shared.groups.attach(watcher, watcher.next - 1);
+    } else if (this.#has(watcher)) this.#sendNow(pending);
+    if (!this.#backlog.isEmpty) return;
+    const resume = this.#resumeUpstream;
+    this.#resumeUpstream = undefined;
+    resume?.();
+  }
+
+  #markDetached(pending: Pending): void {
+    if (!this.#has(pending.watcher) || this.#detached.has(pending.watcher)) return;
+    this.#detached.set(pending.watcher, this.#backlog.push({ ...pending, messages: [] }));
+  }
+
+  #onStall(): void {
+    if (this.#source instanceof TokenWatches) {
+      // Besides its window, the paused stream has taken one more response of unknown size.
+      const bytes = limits.proxyWatchWindowBytes + 2 * this.#backlog.bytes;
+      if (!this.#backlog.isEmpty) this.#shared.backlogs.addStalled(this.#evict, bytes);
+      return;
+    }
+    // A stream that only waits for memory keeps its backlog, or it would waste its turn.
+    if (!this.#client.isFull) return;
+    for (const pending of [...this.#backlog.entries]) {
+      const { watcher, messages, from } = pending;
+      if (messages.length === 0) continue;
+      this.#backlog.delete(pending);
+      this.#source.detach(watcher);
+      watcher.next = Math.min(watcher.next, from);
+      this.#markDetached(pending);
+    }
+  }
+
+  readonly #evict = (): void =>
+    this.#client.end(upstreamFailure('too many clients do not read their events'));
+
+  #has(watcher: Watcher): boolean {
+    return this.#watchers.get(watcher.id) === watcher;
   }
 
   /**
@@ -169,14 +249,31 @@ export class WatchStream {
   #forget(id: number): void {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;
-    this.#groups.detach(watcher);
-    this.#blocked.delete(watcher);
-    this.#queue.leave(watcher);
+    const place = this.#detached.get(watcher);
+    if (place !== undefined) this.#backlog.delete(place);
+    this.#detached.delete(watcher);
+    this.#source.detach(watcher);
     this.#watchers.delete(id);
     this.#progress.remove(watcher);
   }
 
-  #send(fields: Partial<WatchResponse>, chunks: readonly EventChunk[] = []): void {
-    this.#client.send(responseOf({ header: this.#header, ...fields }, chunks));
+  #send(fields: Partial<WatchResponse>): void {
+    this.#client.send(responseOf({ header: this.#header, ...fields }, []));
   }
+}
+
+/** Encodes an upstream response as the watcher has asked for it, which may be not at all. */
+function messagesFor(
+  { id: watchId, request }: Watcher,
+  response: WatchResponse,
+  chunks: readonly EventChunk[],
+): readonly Message[] {
+  const { header, canceled } = response;
+  if (canceled) return [responseOf({ ...response, watchId }, [])];
+  if (chunks.length === 0)
+    return request.progressNotify ? [responseOf({ header, watchId }, [])] : [];
+  const parts = request.fragment ? chunks.map((chunk) => [chunk]) : [chunks];
+  return parts.map((part) =>
+    responseOf({ header, watchId, fragment: part !== parts.at(-1) }, part),
+  );
 }

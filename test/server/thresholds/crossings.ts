@@ -3,6 +3,7 @@
 import { onTestFinished, vi } from 'vitest';
 import { CallAccount } from '../../../src/base/flow/response-memory.ts';
 import { limits } from '../../../src/base/limits.ts';
+import { Backlog } from '../../../src/cli/proxy/backlog.ts';
 import { WatchMux } from '../../../src/client/watch/watch-mux.ts';
 import type { History } from '../../../src/mvcc/history.ts';
 import { KvStore } from '../../../src/mvcc/store.ts';
@@ -85,6 +86,7 @@ export function countCrossings(reads: readonly HistoryRead[]): () => Record<stri
   const admissions = vi.spyOn(CallAccount.prototype, 'admit').mock.results;
   const conversions = vi.spyOn(CallAccount.prototype, 'convert').mock.calls;
   const pauses = vi.spyOn(WatchMux.prototype, 'pause').mock.calls;
+  const queued = vi.spyOn(Backlog.prototype, 'push').mock.calls;
   const count = <T>(items: readonly T[], test: (item: T) => boolean) => items.filter(test).length;
   return () => ({
     'a revision is too large to deliver at once': count(
@@ -105,5 +107,6 @@ export function countCrossings(reads: readonly HistoryRead[]): () => Record<stri
     'events are refused memory': count(admissions, ({ value }) => value === false),
     'a JSON line is queued': conversions.length,
     'the proxy pauses a stream': pauses.length,
+    'the proxy queues a response': queued.length,
   });
 }

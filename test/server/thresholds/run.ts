@@ -46,8 +46,6 @@ async function start() {
   });
   onTestFinished(() => etcd.close());
   const [url = ''] = etcd.clientUrls;
-  // A proxy that is out of memory detaches even a prompt client.
-  setResponseBudgets(2 ** 30);
   const proxy = await startProxy('grpc-proxy', `--endpoints=${url}`);
   onTestFinished(async () => proxy[Symbol.asyncDispose]());
   const { auth, rpc } = etcd.client;
