@@ -1,9 +1,9 @@
 /** A watcher that reads gets every event, and one that does not read costs the others little. */
 
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { ResponseMemory } from '../../src/base/flow/response-memory.ts';
+import { ConnectionAccount, ResponseMemory } from '../../src/base/flow/response-memory.ts';
 import { limits } from '../../src/base/limits.ts';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import { connect, type Etcd, startEtcd } from '../../src/index.ts';
 import { WatchHub } from '../../src/mvcc/watch-hub.ts';
 import { eventually } from '../support/until.ts';
 import { type SeenWatch, watchOverGrpc, watchOverJson } from '../support/watch-streams.ts';
@@ -64,6 +64,28 @@ describe('a member', () => {
     // The budget admits one line, which counts twice at the moment when its conversion ends.
     expect(mostBytes).toBeGreaterThan(700 * KIB);
     expect(mostBytes).toBeLessThan(3 * 700 * KIB);
+    await eventually(() => memory.bytes === 0);
+  });
+
+  it('keeps an observer that waits for memory across a compaction', async () => {
+    const { etcd, url } = await filled(1);
+    const ticks = vi.spyOn(ResponseMemory.prototype, 'tick').mock;
+    await eventually(() => ticks.contexts.length > 0);
+    const memory = ticks.contexts[0] as ResponseMemory;
+    await using client = connect(url);
+    const leaders = client.rpc.observe([{ name: 'k' }]);
+    await leaders.next();
+    const other = new ConnectionAccount(memory, { peer: '', destroy: () => undefined });
+    const sizeClass = memory.classOf(100 * KIB, 'read');
+    sizeClass.charge(other, sizeClass.bytesMax);
+    await etcd.client.put('k/0', 'v'.repeat(100 * KIB));
+    await eventually(() => memory.waiting === 1);
+    await etcd.client.put('k/0', 'second');
+    const { revision } = await etcd.client.put('k/0', 'third');
+    await etcd.client.rpc.compact({ revision });
+    sizeClass.charge(other, -sizeClass.bytesMax);
+    for (const at of [revision - 2, revision - 1, revision])
+      expect((await leaders.next()).value?.header?.revision).toBe(at);
     await eventually(() => memory.bytes === 0);
   });
 

@@ -7,6 +7,7 @@
 import { must } from '../../base/assert.ts';
 import { Code, EtcdError, errors, expectEtcdError } from '../../base/errors.ts';
 import type { ResponseMemory } from '../../base/flow/response-memory.ts';
+import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import type { Stop } from '../../base/ports.ts';
 import {
   EMPTY_BYTES,
@@ -40,7 +41,8 @@ import {
 import { type Behavior, ETCD_OUTCOMES } from '../../config/behavior.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
-import type { Watcher } from '../../mvcc/watch-hub.ts';
+import { bytesOf } from '../../mvcc/recent-events.ts';
+import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import type { View } from '../../replica/apply/state-machine.ts';
 import {
   type Access,
@@ -226,6 +228,10 @@ class Observer implements Caller {
     return this.#caller.cancelled || !this.isPermitted;
   }
 
+  get account(): Caller['account'] {
+    return this.#caller.account;
+  }
+
   get commonName(): string {
     return this.#caller.commonName;
   }
@@ -271,6 +277,8 @@ async function followLeaders(
     const header = must(found.header, 'a response has a header');
     let [kv] = found.kvs;
     let from = header.revision + 1;
+    if (kv !== undefined) output.send({ header, kv });
+    caller.account?.release();
     if (kv === undefined) {
       const where = { key: prefix, rangeEnd: prefixEnd(prefix), from };
       const first = await nextChange(deps.hub, caller, where, ({ type }) => type === 'put');
@@ -278,8 +286,6 @@ async function followLeaders(
       kv = first.kv;
       from = first.revision + 1;
       output.send({ header: { ...header, revision: first.revision }, kv });
-    } else {
-      output.send({ header, kv });
     }
     return { header, key: keyOf(kv), from };
   };
@@ -293,9 +299,24 @@ function followLeader(
   output: Output<LeaderResponse>,
   { header, key, from }: { header: ResponseHeader; key: Key; from: Revision },
 ): Promise<Event> {
-  return follow(hub, caller, { key, rangeEnd: EMPTY_KEY, from }, (events, watcher) => {
+  const { account } = caller;
+  const queue: WatcherQueue<Watcher> | undefined =
+    account && new WatcherQueue(account, (watcher) => hub.resume(watcher));
+  const flow = { catchUpBytesMax: responses.streamBytesMax, reportsStalls: false };
+  let followed: Watcher | undefined;
+  const take = (events: readonly Event[], watcher: Watcher): Event | 'later' | null => {
+    followed = watcher;
+    flow.catchUpBytesMax = responses.streamBytesMax;
+    // A client that has read everything cannot stall, so it keeps its history while it waits.
+    flow.reportsStalls = output.bufferedBytes === 0 && account?.connection.unreadBytes === 0;
+    const turnBytes = queue?.leave(watcher) ?? 0;
     if (output.bufferedBytes > responses.streamBytesMax) {
       output.onDrain(() => hub.resume(watcher));
+      return 'later';
+    }
+    const bytes = account?.estimate(bytesOf(events), events.length) ?? 0;
+    if (account?.admit(bytes, turnBytes) === false) {
+      queue?.wait(watcher, bytes);
       return 'later';
     }
     for (const event of events) {
@@ -303,7 +324,9 @@ function followLeader(
       output.send({ header: { ...header, revision: event.revision }, kv: event.kv });
     }
     return null;
-  });
+  };
+  const where = { key, rangeEnd: EMPTY_KEY, from };
+  return follow(hub, caller, where, take, flow).finally(() => followed && queue?.leave(followed));
 }
 
 /**
@@ -425,17 +448,19 @@ function nextChange(
 
 /**
  * Watches a range and passes its events to `take`, which returns the event to resolve with, `null`
- * to keep watching, or 'later' to apply backpressure. Rejects if the call is cancelled.
+ * to keep watching, or 'later' to apply backpressure. Rejects if the call is cancelled. `flow`
+ * becomes the sink, so `take` may change it.
  */
 function follow(
   hub: View['hub'],
   caller: Caller,
   { key, rangeEnd, from }: WatchRange,
   take: (events: readonly Event[], watcher: Watcher) => Event | 'later' | null,
+  flow: Pick<WatchSink, 'catchUpBytesMax' | 'reportsStalls'> = {},
 ): Promise<Event> {
   if (caller.cancelled) return Promise.reject(errors.contextCanceled);
   return new Promise((resolve, reject) => {
-    const watcher: Watcher = hub.watch(key, rangeEnd, from, {
+    const handlers: WatchSink = {
       deliver(_watcher, events) {
         if (caller.cancelled) {
           leave();
@@ -457,7 +482,8 @@ function follow(
         stopListening();
         reject(error);
       },
-    });
+    };
+    const watcher: Watcher = hub.watch(key, rangeEnd, from, Object.assign(flow, handlers));
     const leave = (): void => {
       hub.cancel(watcher);
       stopListening();
