@@ -311,6 +311,10 @@ const TESTED_ELSEWHERE: Record<string, readonly [file: string, text: string]> = 
     'test/server/clients/send-buffers.slow.test.ts',
     'kernelUnsentBytesMax',
   ],
+  'History kept for a watch that has fallen behind': [
+    'src/mvcc/watch-hub.test.ts',
+    'watchHoldMsMax',
+  ],
   'WebSocket frames': ['src/server/http/websocket.test.ts', 'frames'],
   'HTTP/2 CONTINUATION frames': ['src/h2/protocol-errors.test.ts', 'CONTINUATION'],
   'Concurrent password checks': ['src/credentials/passwords.test.ts', 'concurrency'],

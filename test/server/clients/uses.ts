@@ -7,6 +7,7 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
+import { must } from '../../../src/base/assert.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { keyFromText } from '../../../src/base/types.ts';
 import { unaryMethods } from '../../../src/client/rpc.ts';
@@ -15,6 +16,7 @@ import { wireFromJson } from '../../../src/codec/json.ts';
 import { CLIENT_PREFACE, Flag, FrameType } from '../../../src/h2/frames.ts';
 import { Connection } from '../../support/grpc.ts';
 import * as h2 from '../../support/http2-peer.ts';
+import { mustPost } from '../../support/post.ts';
 import { Call, type Client, TRANSPORTS, type Transport } from './transports.ts';
 import {
   MEMORY_MIB,
@@ -479,6 +481,28 @@ export const USES: readonly Use[] = [
       },
     }),
   ),
+  {
+    limits: ['History kept for a watch that has fallen behind'],
+    what: 'a watcher on a slow link lags behind a compaction for 24 s',
+    async run(site) {
+      const call = (await site.client(site.socket).connect()).watch();
+      await reach([call], ({ hasBegun }) => hasBegun);
+      // Each step reads at most one flow-control window, of 64 KiB.
+      const stream = must(call.stream, 'a gRPC call has a stream').pause();
+      const reading = setInterval(() => stream.read(), 200);
+      onTestFinished(() => clearInterval(reading));
+      const began = performance.now();
+      const values = await fill(site, () => 'watched', 48, MIB / 4);
+      const { header } = await mustPost(site.member, 'maintenance/status');
+      await mustPost(site.member, 'kv/compaction', { revision: header.revision });
+      await sleep(0.8 * limits.watchHoldMsMax - (performance.now() - began));
+      expect(await site.metric('etcd_debugging_mvcc_slow_watcher_total')).toBeGreaterThan(0);
+      const lagMs = performance.now() - began;
+      stream.resume();
+      await site.atPeak(lagMs, limits.watchHoldMsMax);
+      await expectValues([call], values, transportNamed('gRPC'));
+    },
+  },
   {
     limits: ['Time without reading, after a client has closed its side of the connection'],
     what: 'a client pipes 5 MiB into a program that reads after 8 s',
