@@ -31,6 +31,8 @@ const PODS = { keys: 20_000, bytes: 5000 };
 const EVENTS = { keys: 100_000, bytes: 500 };
 const HOT_PUTS = 300_000;
 const DELETED_KEYS = 50_000;
+/** The member reads the events of such a deletion from its backend. */
+const BATCH_KEYS = 25_000;
 
 function titleOf({ keys, bytes }: typeof SMALL): Row['title'] {
   return (scale) => `${grouped(scaled(keys, scale))} keys of ${grouped(bytes)} B`;
@@ -46,7 +48,7 @@ async function list({ connection }: Member, bytesMin: number): Promise<void> {
   check('the list has all values', bytes > bytesMin, true);
 }
 
-/** Creates a watch, runs `change`, and checks the number of events in the first response. */
+/** Creates a watch, runs `change`, and waits for exactly this number of events. */
 async function watch(
   { connection }: Member,
   request: Partial<WatchCreateRequest>,
@@ -59,9 +61,16 @@ async function watch(
   stream.write(frame(encode({ requestUnion: { case: 'createRequest', value } })));
   const responses = messagesOf(stream);
   await responses.next();
-  const [response] = await Promise.all([responses.next(), change?.()]);
-  check('events', response.value && decode(response.value).events.length, events);
-  await responses.return();
+  let count = 0;
+  const receive = async (): Promise<void> => {
+    for await (const message of responses) {
+      const response = decode(message);
+      count += response.events.length;
+      if (count >= events || response.canceled) return;
+    }
+  };
+  await Promise.all([receive(), change?.()]);
+  check('events', count, events);
 }
 
 /** Returns the path of the snapshot. */
@@ -185,11 +194,32 @@ const queue: Row = {
   },
 };
 
+/** Deletes two batches of keys under a watch, one after the other's events or both at once. */
+async function twoDeletions(member: Member, { cluster, scale }: Site, name: 'apart' | 'together') {
+  const keys = scaled(BATCH_KEYS, scale);
+  await write(member, 2 * keys, 10, orderedKey);
+  const removeUpTo = (end: number): Promise<unknown> =>
+    member.connection.call(unaryMethods.deleteRange, {
+      key: keyOf(orderedKey(end - keys)),
+      rangeEnd: keyOf(orderedKey(end)),
+    });
+  const ends = [keys, 2 * keys];
+  return costOf(cluster, name, 1, async () => {
+    if (name === 'together')
+      return watch(member, OBJECTS, 2 * keys, () => Promise.all(ends.map(removeUpTo)));
+    for (const end of ends) await watch(member, OBJECTS, keys, () => removeUpTo(end));
+  });
+}
+
 const events: Row = {
   name: 'aged-events',
   group: 'aged',
   title: titleOf(EVENTS),
-  lines: costLines('delete', 'deleting them under a `prev_kv` watch'),
+  lines: [
+    ...costLines('delete', 'deleting them under a `prev_kv` watch'),
+    { figure: 'apart.cpu', what: 'two more watched deletions, apart: CPU time, ms' },
+    { figure: 'together.cpu', what: 'the same in a row: CPU time, ms' },
+  ],
   async measure(site) {
     const keys = scaled(EVENTS.keys, site.scale);
     const member = await site.cluster.start(1);
@@ -197,9 +227,11 @@ const events: Row = {
     await restart(member, site);
     const remove = (): Promise<unknown> =>
       member.connection.call(unaryMethods.deleteRange, OBJECTS);
-    return costOf(site.cluster, 'delete', 1, () =>
+    const deleted = await costOf(site.cluster, 'delete', 1, () =>
       watch(member, { ...OBJECTS, prevKv: true }, keys, remove),
     );
+    const apart = await twoDeletions(member, site, 'apart');
+    return { ...deleted, ...apart, ...(await twoDeletions(member, site, 'together')) };
   },
 };
 
