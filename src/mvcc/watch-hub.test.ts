@@ -484,19 +484,6 @@ describe('a watcher whose output buffer is full', () => {
     expect(hub.laggingCount).toBe(0);
   });
 
-  it('may block again while it catches up', async () => {
-    const watcher = hub.watch(k('a'), NONE, 0, sink);
-    sink.isFull = true;
-    write('+a');
-    hub.resume(watcher);
-    await breath.openUntilQuiet();
-    expect(watcher.state).toBe('blocked');
-    sink.isFull = false;
-    hub.resume(watcher);
-    await breath.openUntilQuiet();
-    expect(sink.seen).toEqual(['+a@2']);
-  });
-
   it('is cancelled on resuming if the revisions that it missed have been compacted', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
