@@ -11,7 +11,7 @@ import { CAN_LIMIT, limitedMember } from './limited-member.ts';
 import { type Call, Client } from './transports.ts';
 import { reach, times, transportNamed } from './use-site.ts';
 
-/** docs/containers.md asks for at least this limit, and for no other setting. */
+/** docs/operating/containers.md asks for at least this limit, and for no other setting. */
 const LIMIT_MIB = 256;
 const TXN_PUTS = 100;
 
