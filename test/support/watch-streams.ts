@@ -72,12 +72,23 @@ export class SeenWatch {
     this.#paused = undefined;
   }
 
+  /** Takes a whole response, as a client does once it has the last fragment. */
+  #add(events: readonly SeenEvent[]): void {
+    const [first] = events;
+    if (first !== undefined && first.revision <= (this.events.at(-1)?.revision ?? 0)) {
+      throw new Error(`revision ${first.revision} is split or repeated`);
+    }
+    for (const event of events) this.events.push(event);
+  }
+
   async #read(responses: AsyncIterable<Response>): Promise<void> {
+    let unfinished: SeenEvent[] = [];
     for await (const { revision, events, canceled, compactRevision, fragment } of responses) {
       this.createdAt ||= revision;
       this.compactRevision = compactRevision;
-      for (const event of events) this.events.push(event);
+      unfinished = unfinished.concat(events);
       if (fragment) this.fragments++;
+      else this.#add(unfinished.splice(0));
       if (canceled) this.ended = compactRevision > 0 ? 'compacted' : 'cancelled';
       await this.#paused;
     }
