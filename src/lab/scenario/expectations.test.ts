@@ -79,12 +79,21 @@ it('a run that was interrupted or has no checks gets the status error', () => {
   expect(statusOf([], null)).toBe('error');
 });
 
+/** pg1 leads first and pg2 last, and from second 25 on neither does. */
+const LOST_TWICE: readonly Phase[] = [
+  ...FAILOVER.slice(0, 3),
+  ['pg2', 'primary', 20, 25],
+  ['pg2', 'down', 25],
+];
+
 it.each<[string, readonly Phase[], number, boolean]>([
   ['new-leader', FAILOVER, 5, true],
   ['new-leader', FAILOVER, 25, false],
   ['new-leader', STEADY, 5, false],
   ['new-leader', FAILOVER, 15, true],
   ['new-leader', [...FAILOVER.slice(0, 3), ['pg1', 'primary', 20]], 15, false],
+  ['new-leader', [...LOST_TWICE, ['pg2', 'primary', 30]], 27, false],
+  ['new-leader', [...LOST_TWICE, ['pg1', 'primary', 30]], 27, true],
   ['no-leader', FAILOVER.slice(0, 3), 5, true],
   ['no-leader', FAILOVER, 5, false],
   ['no-leader', [...FAILOVER.slice(0, 3), ['pg2', 'unknown', 15]], 5, false],

@@ -2,6 +2,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { putRequest } from '../../../test/support/put-request.ts';
 import { FakeCaller, type Services, startServices } from '../../../test/support/services.ts';
 import { Code, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
 import { keyFromText, type LeaseId, type MemberId } from '../../base/types.ts';
 import { addition } from '../../cluster/member-changes.ts';
 import { Type } from '../../codec/gen/authpb.ts';
@@ -153,6 +154,24 @@ describe('LeaseTimeToLive forwarded to the leader', () => {
 });
 
 describe('lease operations', () => {
+  it('require permission on the last of more keys than one step checks', async () => {
+    const [u, root] = [await login('u', 'pass'), await login('root', 'secret')];
+    const { kv, lease } = services;
+    await run(lease.leaseGrant({ id: LEASE, ttl: 60 }, u));
+    const keys = Array.from({ length: limits.stepKeysMax + 1 }, (_, i) => `k${i}`);
+    await run(Promise.all(keys.map((key) => kv.put(putRequest(key, 'v', LEASE), u))));
+    const calls = [
+      () => lease.renew({ id: LEASE }, u),
+      () => lease.leaseTimeToLive({ id: LEASE, keys: true }, u),
+      () => lease.leaseLeases({}, u),
+    ];
+    for (const call of calls) await expect(run<unknown>(call())).resolves.toBeDefined();
+    await put('x', root, LEASE);
+    for (const call of [...calls, () => lease.leaseRevoke({ id: LEASE }, u)]) {
+      await expect(run<unknown>(call())).rejects.toBe(errors.permissionDenied);
+    }
+  });
+
   it('require permission on the keys attached to the lease', async () => {
     const [u, root] = [await login('u', 'pass'), await login('root', 'secret')];
     const { lease } = services;

@@ -534,6 +534,18 @@ describe('a busy watch on a member that sends very many responses', () => {
     expect(taken()).toEqual([MERGED]);
   });
 
+  it.each(['first', 'last'])('gets every merged event if the %s value is large', async (large) => {
+    const long = 'x'.repeat(limits.sharedPieceBytesMin);
+    const [first, last] = large === 'first' ? [long, 'short'] : ['short', long];
+    create('a');
+    await put('a');
+    taken();
+    await put('a', first);
+    await put('a', last);
+    await services.clock.advance(HOLD_MS_MAX);
+    expect(taken()).toEqual([{ ...MERGED, events: [`+a=${first}@4`, `+a=${last}@5`] }]);
+  });
+
   it('gets delayed events with the right watch ID, filtering and prev_kv, even after a compaction', async () => {
     await hold({ watchId: 300, prevKv: true, filters: [FilterType.NODELETE] });
     await remove('a');
