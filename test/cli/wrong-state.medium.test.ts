@@ -6,6 +6,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import { Authority } from '../support/certificates.ts';
 import { runCommand } from '../support/command.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
@@ -45,6 +46,28 @@ describe('etcdctl', () => {
     )) {
       expect(hint).toMatch(/^Hint: Could not connect .*--endpoints.*$/);
     }
+  });
+
+  it('says that a member with TLS is still joining, and does not blame the flags', async () => {
+    const ca = new Authority('test authority', { folder: dir });
+    const { certFile, keyFile } = ca.issue();
+    const [client, peer, absent] = [await freePort(), await freePort(), await freePort()];
+    const member = new Program([
+      process.execPath,
+      'dist/etcd.js',
+      ...wordsOf(`--data-dir=DIR/joining --cert-file=${certFile} --key-file=${keyFile}`),
+      ...['listen', 'advertise'].map((use) => `--${use}-client-urls=https://127.0.0.1:${client}`),
+      ...['listen', 'initial-advertise'].map(
+        (use) => `--${use}-peer-urls=http://127.0.0.1:${peer}`,
+      ),
+      `--ext-join=http://127.0.0.1:${absent}`,
+    ]);
+    onTestFinished(async () => void (await member.stop()));
+    await member.saw('connection refused');
+    const flags = `--endpoints=https://127.0.0.1:${client} --cacert=${ca.certFile} --command-timeout=5s`;
+    expect(await hintsOf(etcdctl, `get a ${flags}`)).toMatch(
+      /protocol\)\. A member with --ext-join/,
+    );
   });
 
   it('prints a hint about the quorum when the cluster has lost it', async () => {

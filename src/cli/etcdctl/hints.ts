@@ -27,6 +27,8 @@ const SILENT =
   'After its start, a member responds to no client until it has a quorum, so read its log, and ' +
   'start the members that are down. Otherwise check its host, --endpoints and the firewall.';
 
+const JOINING = 'A member with --ext-join serves no gRPC until it has joined, so read its log.';
+
 const BY_ERROR: readonly (readonly [Error, string])[] = [
   [errors.noLeader, `The member cannot reach a quorum, or is electing a leader. ${CHECK_QUORUM}`],
   [errors.timeout, `The cluster may have no quorum, or a slow disk. ${CHECK_QUORUM}`],
@@ -51,8 +53,12 @@ export function hintFor(error: ClientError): string | undefined {
   if (known !== undefined) return known[1];
   if (isUnsent && (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED')) {
     const cause = /desc = "(?:transport: )?(.*)"$/.exec(text)?.[1] ?? text;
-    const isSilent = /i\/o timeout|deadline exceeded/.test(cause);
-    return `Could not connect (${cause}). ${isSilent ? SILENT : REFUSED}`;
+    return `Could not connect (${cause}). ${adviceFor(cause)}`;
   }
   return code === 'DEADLINE_EXCEEDED' ? NO_RESPONSE : undefined;
+}
+
+function adviceFor(cause: string): string {
+  if (/i\/o timeout|deadline exceeded/.test(cause)) return SILENT;
+  return cause.includes('no application protocol') ? JOINING : REFUSED;
 }
