@@ -76,12 +76,9 @@ member add
 member add a b http://c
 member add a
 member remove
-member remove xyz
 member update
 member update 12
-member promote xyz
 move-leader
-move-leader xyz
 alarm list a
 alarm disarm a
 snapshot save
@@ -146,4 +143,14 @@ describe.runIf(theirs !== undefined)("our etcdctl prints the same as etcd's", ()
     const args = line.split(' ');
     expect(await ours(args)).toBe(expected(args));
   });
+
+  // The hint is difference C16 of docs/reference/compat.md.
+  it.each(['member remove xyz', 'member promote xyz', 'move-leader xyz'])(
+    'for "%s", after a hint',
+    async (line) => {
+      const args = line.split(' ');
+      const hint = 'Hint: Give an ID from the first column of "etcdctl member list".\n';
+      expect(await ours(args)).toBe(expected(args).replace(/^Error: /m, `${hint}$&`));
+    },
+  );
 });
