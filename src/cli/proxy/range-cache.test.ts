@@ -27,3 +27,21 @@ it("a full range cache drops the least recently used entry, and serves no other 
   header.revision = 6;
   expect(await read(0)).toBe(6);
 });
+
+it('a range cache drops as many entries as it must to stay within 64 MiB', async () => {
+  const header = { clusterId: 1n, memberId: 1n, revision: 5, raftTerm: 1 };
+  const upstream = {
+    authorize: async () => header,
+    call: async (_: unknown, { key }: RangeRequest) => {
+      const kvs = [Buffer.alloc(Number(key) * 2 ** 20)];
+      return { header, kvs, more: false, count: 1 };
+    },
+  };
+  const cache = new RangeCache(upstream as unknown as Upstream);
+  const sizes: number[] = [];
+  for (const mebibytes of [1, 2, 3, 1, 62, 1]) {
+    await cache.read(rangeRequest(`${mebibytes}`), {});
+    sizes.push(cache.size);
+  }
+  expect([sizes, cache.hits]).toEqual([[1, 2, 3, 3, 2, 2], 2]);
+});

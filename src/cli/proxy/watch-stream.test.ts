@@ -1,0 +1,287 @@
+/**
+ * A proxy's Watch streams whose clients read too slowly. The member, the transport and the timers
+ * are fakes, so that each test decides when a stream is full or stalls.
+ */
+
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { newAccount, newResponseMemory } from '../../../test/support/response-memory.ts';
+import { eventually } from '../../../test/support/until.ts';
+import type { EtcdError } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { contiguous, type Message } from '../../base/message.ts';
+import { keyFromText, NO_LEASE } from '../../base/types.ts';
+import { eventRevision, WATCH_DEFAULTS } from '../../client/watch/events.ts';
+import { NO_WATCH_ID, WatchMux } from '../../client/watch/watch-mux.ts';
+import {
+  decodeWatchResponse,
+  encodeWatchRequest,
+  type ResponseHeader,
+  type WatchRequest,
+  type WatchResponse,
+} from '../../codec/gen/etcdserverpb.ts';
+import { encodeKeyValue } from '../../codec/key-value.ts';
+import { decode, encode } from '../../codec/wire.ts';
+import type { GrpcCall } from '../../h2/grpc-call.ts';
+import { systemClock } from '../../platform/clock.ts';
+import { BacklogMemory } from './backlog.ts';
+import { Downstream } from './downstream.ts';
+import type { Upstream } from './upstream.ts';
+import { WatchGroups } from './watch-groups.ts';
+import { WatchStream } from './watch-stream.ts';
+
+const key = keyFromText('a');
+const EMPTY = decode(decodeWatchResponse, new Uint8Array(0));
+const LIMITS = { ...limits };
+
+function eventAt(modRevision: number): Uint8Array {
+  const fields = { key, value: Buffer.from('v'), createRevision: 1, version: 1, lease: NO_LEASE };
+  const pair = encodeKeyValue({ ...fields, modRevision });
+  return Buffer.concat([Buffer.from([0x12, pair.length]), pair]);
+}
+
+interface MemberWatch {
+  readonly mux: WatchMux;
+  readonly send: (fields: Partial<WatchResponse>) => void;
+  next: number;
+}
+
+/** A member that starts at revision 10, and has one event in each revision. */
+class Member {
+  revision = 10;
+  compacted = 0;
+  readonly watches = new Set<MemberWatch>();
+  readonly paused = new Set<WatchMux>();
+
+  get header() {
+    return { clusterId: 1n, memberId: 1n, revision: this.revision, raftTerm: 1 } as ResponseHeader;
+  }
+
+  /** Makes `count` writes, and sends each watch what it lacks, in one response per revision. */
+  async write(count: number): Promise<void> {
+    this.revision += count;
+    await nextTurn();
+    for (const watch of this.watches) {
+      const isRead = () => this.watches.has(watch) && !this.paused.has(watch.mux);
+      if (watch.next < this.compacted)
+        watch.send({ canceled: true, compactRevision: this.compacted });
+      while (isRead() && watch.next <= this.revision)
+        watch.send({ events: [eventAt(watch.next++)] });
+    }
+    await nextTurn();
+  }
+}
+
+let member: Member;
+let upstream: Upstream;
+let shared: { groups: WatchGroups; backlogs: BacklogMemory };
+let timers: Set<() => void>;
+
+beforeEach(() => {
+  member = new Member();
+  timers = new Set();
+  vi.spyOn(systemClock, 'every').mockImplementation((_ms, fn) => {
+    timers.add(fn);
+    return () => void timers.delete(fn);
+  });
+  vi.spyOn(WatchMux.prototype, 'requestProgress').mockReturnValue();
+  vi.spyOn(WatchMux.prototype, 'pause').mockImplementation(function (this: WatchMux) {
+    member.paused.add(this);
+    return () => void member.paused.delete(this);
+  });
+  vi.spyOn(WatchMux.prototype, 'watch').mockImplementation(function (
+    this: WatchMux,
+    { startRevision },
+    sink,
+  ) {
+    const send: MemberWatch['send'] = (fields) =>
+      sink.message({ ...EMPTY, header: member.header, ...fields });
+    const watch = { mux: this, send, next: startRevision || member.revision + 1 };
+    member.watches.add(watch);
+    queueMicrotask(() => send({ created: true }));
+    return { cancel: () => void member.watches.delete(watch) } as never;
+  });
+  upstream = {
+    connection: { waits: { after: () => () => {} } },
+    authorize: async () => member.header,
+    statusOf: (error: EtcdError) => error,
+  } as unknown as Upstream;
+  shared = { groups: new WatchGroups(upstream), backlogs: new BacklogMemory() };
+});
+
+afterEach(() => {
+  vi.restoreAllMocks();
+  Object.assign(limits, LIMITS);
+});
+
+/** Lets `watchStallMs` pass. */
+function stall(): void {
+  for (let check = 0; check < 10; check++) for (const fn of [...timers]) fn();
+}
+
+/** Opens a stream with one watch for each start revision. The watches' IDs count from 0. */
+async function open(starts: readonly number[], token?: string) {
+  const responses: WatchResponse[] = [];
+  const call = {
+    metadata: new Map(token === undefined ? [] : [['token', token]]),
+    account: newAccount(newResponseMemory()),
+    bufferedBytes: 0,
+    send: (message: Message) => responses.push(decode(decodeWatchResponse, contiguous(message))),
+    end: vi.fn(),
+    pause: vi.fn(),
+    resume: vi.fn(),
+    onMessage(_request: Uint8Array) {},
+    onDrain() {},
+    onCancel() {},
+  };
+  const client = new Downstream(call as unknown as GrpcCall, upstream);
+  void new WatchStream(client, upstream, shared).serve();
+  async function request(requestUnion: WatchRequest['requestUnion']): Promise<void> {
+    call.onMessage(encode(encodeWatchRequest, { requestUnion }));
+    for (let turn = 0; turn < 3; turn++) await nextTurn();
+  }
+  for (const startRevision of starts)
+    await request({ case: 'createRequest', value: { ...WATCH_DEFAULTS, key, startRevision } });
+  return {
+    call,
+    responses,
+    request,
+    fill: () => Object.assign(call, { bufferedBytes: limits.streamBufferedBytesMax + 1 }),
+    async drain(): Promise<void> {
+      call.bufferedBytes = 0;
+      call.onDrain();
+      await member.write(0);
+    },
+    /** The revisions of a watch's events, and the compaction that cancelled it. */
+    seen: (id = 0) =>
+      responses
+        .filter(({ watchId }) => watchId === id)
+        .flatMap(({ events, canceled, compactRevision }): unknown[] =>
+          canceled ? [`compacted at ${compactRevision}`] : events.map(eventRevision),
+        ),
+  };
+}
+
+describe('a client without a token', () => {
+  it.each([
+    ['a backlog with room', LIMITS.proxyBacklogBytesMax],
+    ['a backlog that overflows', 1500],
+  ])('that stalls with %s frees it, and later gets each event once', async (_, bytesMax) => {
+    Object.assign(limits, { proxyBacklogBytesMax: bytesMax });
+    const [slow, prompt] = [await open([0, 13]), await open([0])];
+    await member.write(1);
+    slow.fill();
+    await member.write(4);
+    expect(shared.backlogs.bytes).toBeGreaterThan(0);
+    stall();
+    await member.write(1);
+    expect([shared.backlogs.bytes, slow.seen(0), slow.seen(1)]).toEqual([0, [11], []]);
+    await slow.drain();
+    await member.write(1);
+    const all = [11, 12, 13, 14, 15, 16, 17];
+    expect([prompt.seen(), slow.seen(0), slow.seen(1)]).toEqual([all, all, all.slice(2)]);
+    expect(member.watches.size).toBe(1);
+  });
+
+  it('keeps its backlog while it waits for memory, and then gets it in order', async () => {
+    const client = await open([0]);
+    const { account } = client.call;
+    const sizeClass = account.connection.memory.classOf(1, 'watch');
+    sizeClass.charge(account.connection, sizeClass.bytesMax);
+    client.call.bufferedBytes = 1;
+    await member.write(3);
+    stall();
+    expect([client.seen(), member.watches.size]).toEqual([[], 1]);
+    sizeClass.charge(account.connection, -sizeClass.bytesMax);
+    await member.write(0);
+    expect([client.seen(), shared.backlogs.bytes, sizeClass.bytes]).toEqual([[11, 12, 13], 0, 0]);
+  });
+
+  it('that leaves while it is full frees its backlog and its upstream watch', async () => {
+    const client = await open([0]);
+    client.fill();
+    await member.write(3);
+    client.call.onCancel();
+    expect([shared.backlogs.bytes, member.watches.size, timers.size]).toEqual([0, 0, 0]);
+  });
+
+  it('loses only the watches that need a compacted revision if its group is compacted', async () => {
+    const client = await open([5, 7, 8, 9]);
+    expect(member.watches.size).toBe(1);
+    member.compacted = 8;
+    await member.write(0);
+    expect([0, 1, 2, 3].map(client.seen)).toEqual([
+      ['compacted at 8'],
+      ['compacted at 8'],
+      [8, 9, 10],
+      [9, 10],
+    ]);
+  });
+
+  it('gets no progress response that would overtake the events in its backlog', async () => {
+    const client = await open([0]);
+    await client.request({ case: 'progressRequest', value: {} });
+    const report = () => {
+      for (const watch of member.watches) watch.send({ watchId: NO_WATCH_ID });
+    };
+    client.fill();
+    await member.write(2);
+    client.call.bufferedBytes = 0;
+    report();
+    await client.drain();
+    report();
+    expect(client.responses.slice(1).map(({ watchId }) => watchId)).toEqual([0, 0, NO_WATCH_ID]);
+  });
+});
+
+it('a full stream stops reading at 16 requests, and serves all of them once it has drained', async () => {
+  const client = await open([]);
+  const { pause, resume } = client.call;
+  client.fill();
+  resume.mockClear();
+  const ids = Array.from({ length: 16 }, (_, i) => 20 - i);
+  for (const watchId of ids) {
+    expect(pause).not.toHaveBeenCalled();
+    await client.request({ case: 'createRequest', value: { ...WATCH_DEFAULTS, key, watchId } });
+  }
+  expect([pause.mock.calls, resume.mock.calls, client.responses]).toEqual([[[]], [], []]);
+  await client.drain();
+  await eventually(() => resume.mock.calls.length > 0);
+  expect(client.responses.map(({ watchId }) => watchId)).toEqual(ids);
+});
+
+it('of the stalled clients with a token, the oldest end once all hold too much', async () => {
+  Object.assign(limits, { proxyBacklogsBytesMax: 2.5 * limits.proxyWatchWindowBytes });
+  const stalled = async () => {
+    const client = await open([0], 'token');
+    client.fill();
+    await member.write(1);
+    stall();
+    return client;
+  };
+  const [recovered, gone] = [await stalled(), await stalled()];
+  await recovered.drain();
+  const oldest = await stalled();
+  gone.call.onCancel();
+  const [middle, newest] = [await stalled(), await stalled()];
+  const ends = [recovered, oldest, middle, newest].map(({ call }) => call.end.mock.calls.length);
+  expect(ends).toEqual([0, 1, 0, 0]);
+  await middle.drain();
+  expect([recovered.seen(), middle.seen()]).toEqual([
+    [11, 12, 13, 14, 15],
+    [14, 15],
+  ]);
+});
+
+it('BacklogMemory ends as many stalled streams as it must, but never the newest', () => {
+  Object.assign(limits, { proxyBacklogsBytesMax: 10 });
+  const ended: string[] = [];
+  const add = (name: string, bytes: number) => {
+    const end = () => void ended.push(name);
+    // A stream that stalls again counts once.
+    for (let i = 0; i < 2; i++) shared.backlogs.addStalled(end, bytes);
+    return ended.splice(0).join('');
+  };
+  const results = [add('a', 3), add('b', 3), add('c', 4), add('d', 6), add('e', 11)];
+  expect(results).toEqual(['', '', '', 'ab', 'cd']);
+});
