@@ -1,7 +1,8 @@
-import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { finish } from '../base/steps.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
 import { compareHash, groupByHash, type HashResult } from './hash.ts';
@@ -289,4 +290,15 @@ it('compareHash detects stores with different values before and after compaction
   const others = await hashesWith('2');
   const verdicts = (await hashesWith('1')).map((own, i) => compareHash(own, others[i] ?? own));
   expect(verdicts).toEqual(['different', 'different', 'unknown']);
+});
+
+it('the hash of a compacted store is the same if its keys are visited in several steps', async () => {
+  const store = await KvStore.open(new MemoryRows());
+  for (const key of 'abcdefgadg') put(store, key, `${store.revision}`);
+  await compact(store, 10);
+  const whole = await hashOf(store);
+  const { stepKeysMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { stepKeysMax }));
+  Object.assign(limits, { stepKeysMax: 2 });
+  expect(await hashOf(store)).toBe(whole);
 });

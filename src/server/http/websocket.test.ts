@@ -159,6 +159,32 @@ describe('a stream over WebSocket', () => {
     client.socket.destroy();
   });
 
+  it.each([
+    ['a short line as one frame', 3, 100, 1],
+    ['a long line as one fragment per buffer', 256, 100, 256],
+    ['a line of too many buffers as one frame', 257, 100, 1],
+  ])('sends %s, without its line break', async (_name, count, bytes, frames) => {
+    const client = new Client('');
+    await eventually(() => client.received.includes('\r\n\r\n'));
+    const pieces = Array.from({ length: count }, (_, i) => `${i}`.padEnd(bytes, '.'));
+    sink.send(pieces.map((piece, i) => Buffer.from(i === count - 1 ? `${piece}\n` : piece)));
+    sink.end(null);
+    await eventually(() => client.frames.at(-4) === 0x88);
+    client.socket.destroy();
+    const heads: number[] = [];
+    let text = '';
+    // The last four bytes are the Close frame.
+    for (let rest = client.frames.subarray(0, -4); rest.length > 0; ) {
+      const [from, length] = rest[1] === 126 ? [4, rest.readUInt16BE(2)] : [2, rest.readUInt8(1)];
+      heads.push(rest.readUInt8(0));
+      text += rest.toString('latin1', from, from + length);
+      rest = rest.subarray(from + length);
+    }
+    expect(text).toBe(pieces.join(''));
+    const headOf = (i: number) => (i === 0 ? TEXT : CONTINUATION) | (i === frames - 1 ? 0x80 : 0);
+    expect(heads).toEqual(Array.from({ length: frames }, (_, i) => headOf(i)));
+  });
+
   it('closes after an error, or on a Close frame from the client', async () => {
     const failed = new Client('');
     await eventually(() => failed.received.includes('\r\n\r\n'));

@@ -2,6 +2,7 @@
 
 import { beforeEach, describe, expect, it } from 'vitest';
 import { putRequest } from '../../../test/support/put-request.ts';
+import { newAccount, newResponseMemory } from '../../../test/support/response-memory.ts';
 import { FakeCaller, type Services, startServices } from '../../../test/support/services.ts';
 import { Code } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
@@ -274,8 +275,9 @@ describe('an election', () => {
 });
 
 describe('an election Observe stream', () => {
-  function observe() {
+  function observe(caller: object = {}) {
     const stream = services.open('Observe', encodeLeaderRequest, decodeLeaderResponse);
+    Object.assign(stream.caller, caller);
     stream.input.message({ name: k('e') });
     stream.input.halfClose();
     return stream;
@@ -333,6 +335,20 @@ describe('an election Observe stream', () => {
     stream.output.drain();
     await services.clock.settle();
     expect(seen(stream)).toEqual(['e/1=a@3', 'e/1=b@4', 'e/1=c@5']);
+  });
+
+  it('waits while the memory for responses is used up, and misses nothing', async () => {
+    const { value } = await campaign(1, 'one');
+    const account = newAccount(newResponseMemory());
+    const stream = observe({ account });
+    await services.clock.settle();
+    const sizeClass = account.connection.memory.classOf(1, account.kind);
+    sizeClass.charge(account.connection, sizeClass.bytesMax);
+    for (const text of ['a', 'b', 'c']) await proclaim(value?.leader ?? null, text);
+    expect(seen(stream)).toEqual(['e/1=one@2']);
+    sizeClass.charge(account.connection, -sizeClass.bytesMax);
+    await services.clock.settle();
+    expect([seen(stream), sizeClass.bytes]).toEqual([['e/1=a@3', 'e/1=b@4', 'e/1=c@5'], 0]);
   });
 
   it('leaks no watcher when the caller cancels', async () => {
