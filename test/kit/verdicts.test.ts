@@ -2,9 +2,14 @@
 
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { encodeLeaseGrantResponse } from '../../src/codec/gen/etcdserverpb.ts';
+import { encode } from '../../src/codec/wire.ts';
 import { type Etcd, op, startCluster, startEtcd } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
+import { Journal } from '../../src/kit/embed/calls/journal.ts';
 import type { FixtureOptions } from '../../src/kit/embed/fixture.ts';
+import { LeaseHolders } from '../../src/kit/embed/leases/holders.ts';
 import { clusterKit, memberKit, type Suite } from '../../src/kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures, TestRun } from '../../src/kit/embed/runners/test-run.ts';
 import { controlCaller } from '../support/control.ts';
@@ -91,6 +96,19 @@ it('a fault with times fails exactly that many matching calls', async () => {
   expect([outcomes, fault.hits]).toEqual(['-+---+', 4]);
 });
 
+it('a fault on the response of a write is not used up by a transaction that writes nothing', async () => {
+  await using etcd = await startEtcd();
+  const fault = etcd.fail({ method: 'txn', isWrite: true, isCarriedOut: true, code: 'INTERNAL' });
+  const putWith = (lease: bigint) =>
+    etcd.client
+      .txn()
+      .do(op.put('a', '', { lease }))
+      .commit();
+  await expect(putWith(7n)).rejects.toThrow('lease not found');
+  expect(fault.hits).toBe(0);
+  await expect(putWith(0n)).rejects.toThrow('made to fail');
+});
+
 it('waitForCall counts only the matching calls that follow after, and returns the last of count', async () => {
   await using etcd = await startEtcd();
   for (const key of ['a/1', 'a/2', 'b', 'a/3', 'a/4', 'a/5']) await etcd.client.put(key, '');
@@ -133,6 +151,24 @@ it.each([
     await expect(run.execute([inject('hook') as never])).rejects.toThrow(
       /hook.* was never hit.*body/s,
     );
+  },
+);
+
+it.each(['beforeEach', 'body', 'afterEach', 'done'])(
+  'a test of Jest and node:test fails if its %s function fails',
+  async (culprit) => {
+    vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    onTestFinished(() => void vi.restoreAllMocks());
+    const step = (name: string) => () =>
+      name === culprit ? Promise.reject(new Error(`${name} failed`)) : Promise.resolve();
+    // A function that waits for a done callback would pass before its assertions have run.
+    const body = culprit === 'done' ? (_fixtures: unknown, _done: unknown) => {} : step('body');
+    const test = { name: 'a test', body, etcdOptions: {}, origin: new Error() };
+    const run = new TestRun(memberFixtures, test as never);
+    onTestFinished(() => run.close());
+    const hooks = ['first', 'beforeEach', 'last'].map(step);
+    const whole = run.execute(hooks).then(() => run.tearDown(step('afterEach')));
+    await expect(whole).rejects.toThrow(culprit);
   },
 );
 
@@ -182,6 +218,36 @@ it('calls refuses to count what the log has dropped, and leaves out the call tha
   expect(() => etcd.calls()).toThrow('has dropped');
   expect(() => etcd.calls({ after: second - 1 })).toThrow('has dropped');
   expect([second, second + 1].map((after) => etcd.calls({ after }).length)).toEqual([3, 2]);
+});
+
+it.each([
+  // `n` is a note, `e` a lease's expiry, and `L` a note of 12 MiB.
+  ['nnn', 0],
+  ['nnnn', 1],
+  ['nnneee', 0],
+  ['nnneeee', 1],
+  ['eeennnn', 4],
+  ['eeeeeeennn', 4],
+  ['nLL', 0],
+  ['LLL', 1],
+  ['eLLL', 2],
+])('of the entries %s, a call log of size 3 drops the oldest %d', async (entries, dropped) => {
+  const log = new Journal({ monotonic: () => 0 } as never, 3);
+  const lease = { id: 1n, ttlSeconds: 1, keys: new Set() } as never;
+  for (const kind of entries) {
+    if (kind === 'e') log.noteExpiry('m1', lease, Promise.resolve({ revision: 1 }));
+    else log.note('state', 'x'.repeat(kind === 'L' ? 12 * 2 ** 20 : 1));
+    await Promise.resolve();
+  }
+  expect(log.read(0)).toMatchObject({ dropped, lastId: entries.length });
+  expect(log.callsAfter(0)).toEqual([]);
+  log.checkCompleteAfter(dropped);
+  if (dropped > 0) expect(() => log.checkCompleteAfter(dropped - 1)).toThrow('has dropped');
+});
+
+it('calls throws if the call log is off, instead of finding no calls', async () => {
+  await using etcd = await startEtcd({ callLogSize: 0 });
+  expect(() => etcd.calls()).toThrow('the call log is off');
 });
 
 it('waitForCall counts a held call once, when it ends, and adds later calls to earlier ones', async () => {
@@ -259,6 +325,92 @@ it('expireLeases expires every lease that has a matching key, however many there
   expect(await etcd.expireLeases({ prefix: 'job/' })).toHaveLength(101);
   expect(await etcd.dump()).toEqual({ other: '' });
 });
+
+it('expireLeases on a link expires the leases that no reachable client has renewed within their TTL', async () => {
+  await using etcd = await startEtcd({ time: 'manual' });
+  const [link, healthy, alsoCut] = [await etcd.link(), await etcd.link(), await etcd.link()];
+  type Holder = Pick<Etcd, 'client'>;
+  const renew = (id: bigint, { client }: Holder) => client.rpc.leaseKeepAlive({ id });
+  const grant = async (key: string, ttl: number, { client }: Holder, ...renewers: Holder[]) => {
+    const { id } = await client.rpc.leaseGrant({ ttl });
+    await client.put(key, '', { lease: id });
+    for (const renewer of renewers) await renew(id, renewer);
+    return id;
+  };
+  await grant('foreign', 60, healthy);
+  await grant('granted', 60, link);
+  await grant('renewed', 40, etcd, link);
+  await grant('shared', 60, link, link, healthy);
+  await grant('shared directly', 60, link, etcd, link);
+  await grant('both cut', 50, link, alsoCut);
+  const handedOver = await grant('handed over', 3, healthy, healthy);
+  await etcd.advance('2s');
+  await renew(handedOver, link);
+  await etcd.advance('1500ms');
+  await expect(link.expireLeases()).rejects.toThrow('is not cut off');
+  await expect(etcd.expireLeases({})).rejects.toThrow('needs a key or a prefix');
+  link.cut();
+  alsoCut.cut();
+  const expired = (await link.expireLeases()).flatMap(({ keys }) => keys);
+  expect(expired).toEqual(['handed over', 'renewed', 'both cut', 'granted']);
+  expect(Object.keys(await etcd.dump())).toEqual(['foreign', 'shared', 'shared directly']);
+  await expect(link.expireLeases()).rejects.toThrow('has no lease that would expire');
+});
+
+it('the kit still knows the holders of live leases after it has forgotten 1000 revoked ones', async () => {
+  const live = [1n, 500n, 1024n, 1025n];
+  const holders = new LeaseHolders(
+    { monotonic: () => 0 },
+    (id) => live.includes(id),
+    () => {},
+  );
+  let id = 0n;
+  const unary = () =>
+    encode(encodeLeaseGrantResponse, { header: null, id: ++id as never, ttl: 60, error: '' });
+  const gate = holders.gate({ unary } as never, 'm1', () => null);
+  while (id < 1025n)
+    await gate.unary({ name: 'LeaseGrant' } as never, Buffer.alloc(0), {} as never);
+  expect(holders.ids).toEqual(live);
+});
+
+it.each([
+  ['from the history', false, false],
+  ['after a compaction', true, false],
+  ['with one revision per key', false, true],
+])(
+  'rewind restores every key of its scope and no other, %s',
+  async (_, compacts, revisionPerKey) => {
+    const before = { ...limits };
+    onTestFinished(() => void Object.assign(limits, before));
+    await using etcd = await startEtcd({ time: 'manual' });
+    Object.assign(limits, { stepKeysMax: 7, watchCatchUpRevisionsMax: 2 });
+    const { client } = etcd;
+    const write = (...ops: ReturnType<typeof op.put | typeof op.delete>[]) =>
+      client
+        .txn()
+        .do(...ops)
+        .commit();
+    const keys = Array.from({ length: 70 }, (_, i) => `in/${i}`);
+    await write(
+      ...keys.map((key) => op.put(key, 'old')),
+      op.put('in/gone', ''),
+      op.put('out', 'old'),
+    );
+    const saved = await etcd.dump();
+    const checkpoint = await etcd.checkpoint({ prefixes: ['in/'] });
+    await client.put('in/first', '');
+    await write(...keys.map((key) => op.put(key, 'new')));
+    await write(op.delete('in/gone'), op.put('out', 'new'));
+    await client.put('in/0', 'old', { lease: (await client.rpc.leaseGrant({ ttl: 60 })).id });
+    await client.put('in/last', '');
+    // The writes above have reached revision 7.
+    if (compacts) await client.rpc.compact({ revision: 7 });
+    const rewound = await etcd.rewind(checkpoint, { revisionPerKey });
+    const revision = revisionPerKey ? 80 : 8;
+    expect(rewound).toEqual({ revision, restored: 71, deleted: 2, expired: [] });
+    expect(await etcd.dump()).toEqual({ ...saved, out: 'new' });
+  },
+);
 
 it('the control API reports every fault without a hit when a store closes, even at its limit of faults', async () => {
   await using control = await startControl({ faultsMax: 4 });
