@@ -7,6 +7,7 @@ import {
   type SimulationOptions,
   simulate,
 } from '../../index.ts';
+import { Replica } from '../../replica/replica.ts';
 import { planOf } from './options.ts';
 
 const QUIET = { members: 1, faults: [], duration: '1s', behaveAs: 'etcd-node' } as const;
@@ -268,4 +269,65 @@ it('fails a worker that reads the real clock, unless simulateGlobals is set', as
   const options = { ...QUIET, seed: 1, workers: [put, worker] };
   expect(await simulate({ ...options, simulateGlobals: true })).toMatchObject({ seeds: 1 });
   await expect(simulate(options)).rejects.toMatchObject({ isNondeterministic: true });
+});
+
+it.each<[string, () => unknown]>([
+  ['Date()', () => Date()],
+  ['new Date()', () => new Date()],
+  ['Math.random()', () => Math.random()],
+  ['performance.now()', () => performance.now()],
+  ['crypto.randomUUID()', () => crypto.randomUUID()],
+  ['fetch()', () => fetch('data:,').catch(() => {})],
+])('fails a worker that calls %s, even if the result changes nothing', async (name, escapes) => {
+  const worker = async (context: SimulationContext) => {
+    // A date with an argument is deterministic.
+    await context.client.put('a', new Date(Date.UTC(2020)).toISOString());
+    void escapes();
+  };
+  const simulation = simulate({ ...QUIET, seed: 1, shrink: false, workers: [worker] });
+  await expect(simulation).rejects.toThrow(`: ${name} is not simulated`);
+});
+
+it('a fault finds the leader or a follower, and waits for a leader if there is none', async () => {
+  const faults = [
+    { at: 100, kind: 'member-crash', target: 'follower', duration: 10 },
+    { at: 500, kind: 'member-crash', target: 'leader', duration: '1h' },
+    { at: 510, kind: 'member-crash', target: 'leader', duration: '1h' },
+  ] as const;
+  let leader = '';
+  const worker = async ({ client, clock, signal }: SimulationContext) => {
+    const [status, { members }] = [await client.rpc.status({}), await client.rpc.memberList({})];
+    leader = members.find(({ id }) => id === status.leader)?.name ?? '';
+    await clock.sleep('1h', { signal });
+  };
+  const options = { ...QUIET, members: 3, seed: 1, duration: '4s', faults, workers: [worker] };
+  const { timeline } = await simulate(options);
+  const crashed = timeline.flatMap((line) => / (m\d) fault: /.exec(line)?.[1] ?? []);
+  expect(crashed.map((name) => name === leader)).toEqual([false, true, false]);
+});
+
+it('each compaction fault compacts up to the revision of its moment', async () => {
+  const faults = [100, 300].map((at) => ({ at, kind: 'compaction' as const }));
+  const worker = async (context: SimulationContext) => {
+    for (let i = 0; i < 3; i++) await put(context).then(() => context.clock.sleep(200));
+  };
+  const check = async ({ client }: SimulationContext) => {
+    await expect(client.get('a', { revision: 2 })).rejects.toThrow('compacted');
+    expect(await client.get('a', { revision: 3 })).toBe('1');
+  };
+  const result = await simulate({ ...QUIET, seed: 1, faults, workers: [worker], check });
+  expect(result).toMatchObject({ faults: { compaction: 2 }, faultsWithoutEffect: [] });
+});
+
+it('fails if the cluster does not recover, although every worker has returned', async () => {
+  // Once the worker has run, no linearizable read completes.
+  onTestFinished(() => void vi.restoreAllMocks());
+  const barrier = vi.spyOn(Replica.prototype, 'readBarrier');
+  const setup = () => void barrier.mockReset();
+  const worker = async (context: SimulationContext) => {
+    await put(context);
+    barrier.mockImplementation(() => new Promise(() => {}));
+  };
+  const options = { ...QUIET, seed: 1, shrink: false, setup, workers: [worker], check: () => true };
+  await expect(simulate(options)).rejects.toThrow('the cluster did not recover');
 });
