@@ -144,6 +144,19 @@ describe('lab patroni run', () => {
     });
   });
 
+  it('exits with 2 if the cluster is not healthy before the first step', async () => {
+    replay([['pg1', 'replica', 0]]);
+    const { code, result } = await command('run', { steps: ['wait 1s'], expect: ['one-primary'] });
+    expect([code, result.error]).toEqual([2, expect.stringContaining('not healthy before')]);
+  });
+
+  it('exits with 2 if a step cannot be performed', async () => {
+    Object.assign(replay(STEADY), { perform: () => Promise.reject(new Error('no such process')) });
+    const steps = [...KILL, 'wait 1s'];
+    const { code, result } = await command('run', { steps, expect: ['one-primary'] });
+    expect([code, result.error]).toEqual([2, expect.stringContaining('kill pg1: no such process')]);
+  });
+
   it('exits with 2 if the lab fails after its expectations have held', async () => {
     const session = replay(STEADY);
     Object.assign(session, { follow: () => () => expect.fail('no cleanup') });
@@ -177,6 +190,7 @@ describe('lab patroni check', () => {
     [[], {}, 0],
     [[], { resumes: false }, 1],
     [[], { strain: 'the machine was too busy' }, 2],
+    [[], { evidence: { rebuilt: [], notStarted: ['/bin/callback'] } }, 1],
     [['--run=false'], {}, 2],
     [['--max-downtime=0s'], {}, 1],
     [['--max-downtime=10199ms'], {}, 1],

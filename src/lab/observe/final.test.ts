@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
 import type { Lab } from '../cluster/lab.ts';
-import type { Faults } from '../faults/faults.ts';
+import { type Faults, WATCHDOG_RESET } from '../faults/faults.ts';
 import { Session } from '../session.ts';
 import { divergenceOf, readFinal, settle } from './final.ts';
 import type { Role } from './record.ts';
@@ -113,6 +113,20 @@ it.each<Partial<Node>>([{ hasNewRow: false }, { ids: null }])(
     expect((await readFinal(labWith('pg2', difference))).final).toMatchObject({ notRejoined });
   },
 );
+
+it.each<[Partial<Node>, string]>([
+  [{ role: 'replica' }, 'no node responds as a primary'],
+  [{ role: 'unknown' }, 'pg2 is unknown'],
+  [{ hasNewRow: false }, 'pg2 commits no write'],
+])('if the primary has %j, the lab has not settled: %s', async (difference, obstacle) => {
+  expect(await settled(labWith('pg2', difference))).toBe(obstacle);
+});
+
+it('a lab has not settled while a node is down after a reset by its watchdog', async () => {
+  const active = [{ action: 'slow' }, { action: WATCHDOG_RESET, text: 'reset' }];
+  const faults = { changedMs: 0, active } as unknown as Faults;
+  expect(await settle(labWith('none', {}), faults, () => {}, 1000)).toBe('reset');
+});
 
 it.each([
   [[], 0],

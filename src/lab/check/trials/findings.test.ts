@@ -37,6 +37,29 @@ it('on an overloaded machine, passes are reported as unknown, while lost rows an
   expect(statusesOf(trialOf('partition', SPLIT, { strain }))).toBe('failed failed unknown unknown');
 });
 
+it('an unobserved write or downtime is unknown, and writes that never resume exceed any budget', () => {
+  const demands = { ...DEMANDS, maxDowntimeMs: 3_600_000 };
+  const verdict = must(trialOf('node-crash', FAILOVER).verdict, 'the trial has a verdict');
+  const statusOf = (check: string, given: object) =>
+    trialOf('node-crash', FAILOVER, { demands, ...given }).checks.find(({ text }) => text === check)
+      ?.status;
+  const unknown = { unknown: 'not observed' };
+  expect([
+    statusOf('writes-resume', { verdict: { ...verdict, isWritable: unknown } }),
+    statusOf('max-downtime', { verdict: { ...verdict, unavailableMs: unknown } }),
+    statusOf('max-downtime', { resumes: false }),
+    statusOf('max-downtime', {}),
+  ]).toEqual(['unknown', 'unknown', 'failed', 'passed']);
+});
+
+it("a pass is conditional if the lab's Patroni is too old for a setting", () => {
+  const changes = ['needs Patroni 4.1', 'has no effect in a lab'].map(
+    (reason) => ({ kind: 'ignored', path: 'a', reason }) as never,
+  );
+  const [check] = trialOf('node-crash', FAILOVER, { changes }).checks;
+  expect(check?.conditionIds).toEqual(['patroni-version']);
+});
+
 it('the check reports an error if a Patroni hang causes no failover', () => {
   expect(trialOf('patroni-hang', STEADY).status).toBe('error');
 });

@@ -1,13 +1,18 @@
-import { expect, it, vi } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { clusterOf, DEMANDS, FAILOVER, trialOf } from '../../../../test/support/lab-result.ts';
 import { failuresFor, jobsFor, labsThatFit } from '../plan.ts';
 import { findingsOf } from '../report/report.ts';
+import { NotFormed } from '../sandboxed/formation.ts';
 import { Runner } from './runner.ts';
 import type { Trial } from './trial.ts';
 
 const run = vi.hoisted(() => vi.fn());
+const startLab = vi.hoisted(() => vi.fn());
 vi.mock('../../scenario/temporary.ts', () => ({
-  withLab: (_options: unknown, _around: unknown, work: () => Promise<void>) => work(),
+  withLab: async (_options: unknown, _around: unknown, work: () => Promise<void>) => {
+    startLab();
+    await work();
+  },
 }));
 vi.mock('./trial.ts', async (original) => ({
   ...(await original<object>()),
@@ -18,7 +23,9 @@ async function runWith(isBusy: (count: number) => boolean): Promise<Trial[]> {
   run.mockReset().mockImplementation(async (_session, { name }) => {
     const { length } = run.mock.calls;
     const strain = isBusy(length) ? `the machine was too busy: by ${length} s` : null;
-    return { trial: { ...trialOf(name, FAILOVER, { strain }), wasTooBusy: strain !== null } };
+    const trial = { ...trialOf(name, FAILOVER, { strain }), wasTooBusy: strain !== null };
+    // The lab cannot be reused after the third run, so a second one starts.
+    return { trial, losesDcs: length === 3 };
   });
   const subject = { ...DEMANDS, cluster: clusterOf({ scope: 'a' }), options: {} };
   const { signal } = new AbortController();
@@ -49,6 +56,23 @@ it('the check completes all failure scenarios if the machine is only intermitten
   const failures = await runWith((count) => count < 10 && count % 2 === 1);
   expect(failures.map(({ status }) => status)).toEqual(Array(12).fill('passed'));
 });
+
+it.each([
+  ['the first cluster does not form', 1, new NotFormed('no leader'), 'failed', 12],
+  ['the first lab cannot start', 1, new Error('no port'), 'error', 12],
+  ['a later cluster does not form', 2, new NotFormed('no leader'), 'error', 1],
+])(
+  'if %s, each affected failure has a result that is no pass',
+  async (_, lab, error, status, count) => {
+    onTestFinished(() => void startLab.mockReset());
+    startLab.mockReset().mockImplementation(() => {
+      if (startLab.mock.calls.length === lab) throw error;
+    });
+    const statuses = (await runWith(() => false)).map((trial) => trial.status);
+    expect(statuses).toHaveLength(12);
+    expect(statuses.filter((one) => one !== 'passed')).toEqual(Array(count).fill(status));
+  },
+);
 
 it.each([
   [24, {}, 12],
