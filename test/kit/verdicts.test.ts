@@ -96,6 +96,17 @@ it('a fault with times fails exactly that many matching calls', async () => {
   expect([outcomes, fault.hits]).toEqual(['-+---+', 4]);
 });
 
+it('of several faults that match a call, the oldest takes it', async () => {
+  await using etcd = await startEtcd();
+  const holds = [etcd.hold({ method: 'put' }), etcd.hold({ method: 'put' })] as const;
+  for (const message of ['older', 'newer']) etcd.fail({ method: 'put', code: 'INTERNAL', message });
+  const failed = etcd.client.put('a', '').catch(String);
+  await Promise.any(holds.map((hold) => hold.reached()));
+  expect(holds.map(({ hits }) => hits)).toEqual([1, 0]);
+  for (const hold of holds) hold.release();
+  expect(await failed).toContain('older');
+});
+
 it('a fault on the response of a write is not used up by a transaction that writes nothing', async () => {
   await using etcd = await startEtcd();
   const fault = etcd.fail({ method: 'txn', isWrite: true, isCarriedOut: true, code: 'INTERNAL' });

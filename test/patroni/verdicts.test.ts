@@ -228,3 +228,17 @@ describe('a check', () => {
     expect([withCommits(1), withCommits(2)]).toEqual(['the haproxy client cannot write', null]);
   });
 });
+
+it('each time with several primaries counts once, also if it contains a shorter one', () => {
+  const record = recordOf([
+    ['pg1', 'primary', 0],
+    ['pg2', 'primary', 5, 15],
+    ['pg3', 'primary', 8, 10],
+    ['pg2', 'primary', 20, 25],
+  ]);
+  const nodes = ['pg1', 'pg2', 'pg3'];
+  const { splitBrain } = verdictOf({ ...record, nodes }, [0, END_MS], finalOf(record, 'pg1'));
+  const near = (ms: number) => expect.closeTo(ms, -3);
+  const spans = [[5000, 15_000].map(near), [20_000, 25_000].map(near)];
+  expect(splitBrain).toMatchObject({ spans, nodes });
+});

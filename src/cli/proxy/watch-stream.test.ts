@@ -27,6 +27,7 @@ import { systemClock } from '../../platform/clock.ts';
 import { BacklogMemory } from './backlog.ts';
 import { Downstream } from './downstream.ts';
 import type { Upstream } from './upstream.ts';
+import { UpstreamWatch } from './upstream-watch.ts';
 import { WatchGroups } from './watch-groups.ts';
 import { WatchStream } from './watch-stream.ts';
 
@@ -218,6 +219,14 @@ describe('a client without a token', () => {
     ]);
   });
 
+  it('gets the revision that a group has just passed, if its watch starts there', async () => {
+    await open([0]);
+    await member.write(2);
+    const late = await open([12]);
+    await member.write(1);
+    expect(late.seen()).toEqual([12, 13]);
+  });
+
   it('gets no progress response that would overtake the events in its backlog', async () => {
     const client = await open([0]);
     await client.request({ case: 'progressRequest', value: {} });
@@ -272,6 +281,24 @@ it('of the stalled clients with a token, the oldest end once all hold too much',
     [14, 15],
   ]);
 });
+
+it.each([
+  ['delivers it', false],
+  ['drops it if it is cancelled meanwhile', true],
+])(
+  'an upstream watch reads no more while it encodes a long response, and %s',
+  async (_, cancels) => {
+    Object.assign(limits, { txnEventsMax: 2 });
+    const receiver = { created() {}, events: vi.fn() };
+    const mux = new WatchMux(upstream.connection);
+    const watch = new UpstreamWatch(upstream, mux, { ...WATCH_DEFAULTS, key }, receiver as never);
+    for (const { send } of member.watches) send({ events: [11, 12, 13].map(eventAt) });
+    expect(member.paused.size).toBe(1);
+    if (cancels) watch.cancel();
+    await eventually(() => member.paused.size === 0);
+    expect(receiver.events).toHaveBeenCalledTimes(cancels ? 0 : 1);
+  },
+);
 
 it('BacklogMemory ends as many stalled streams as it must, but never the newest', () => {
   Object.assign(limits, { proxyBacklogsBytesMax: 10 });
