@@ -117,12 +117,7 @@ describe.runIf(process.platform === 'linux')('where syncing a directory fails', 
     const counter = isWritten ? 'last_success_timestamp_seconds' : 'failures_total';
     await expect.poll(metrics).toMatch(new RegExp(`^etcd_ext_backup_${counter} [1-9]`, 'm'));
     await server.stop();
-    const salvaged = await run(
-      'etcdutl',
-      'salvage',
-      server.dataDir,
-      join(path, 'salvaged.db'),
-    );
+    const salvaged = await run('etcdutl', 'salvage', server.dataDir, join(path, 'salvaged.db'));
     expect([saved.code === 0, salvaged.code === 0]).toEqual([isWritten, isWritten]);
     expect(salvaged.log.includes(syncError)).toBe(!isWritten);
     expect(readdirSync(path).some((name) => /^etcd-.*\.db$/.test(name))).toBe(isWritten);

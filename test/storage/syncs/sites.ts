@@ -6,7 +6,8 @@ import type { Sync } from './recorder.ts';
 const SRC = join(import.meta.dirname, '../../../src');
 /** Tests, the simulated disks, and the lab's option for synchronous replication. */
 const EXEMPT = /\.test\.ts$|^(platform\/memory-disk|kit\/simulation\/|lab\/scenario\/)/;
-const FUNCTIONS = '(f|f?data)sync(Sync)?|sync(Now|Dir|OutputDir|Directory|Tree)?|(create|replace)File';
+const FUNCTIONS =
+  '(f|f?data)sync(Sync)?|sync(Now|Dir|OutputDir|Directory|Tree)?|(create|replace)File';
 const SYNC = new RegExp(
   `\\b(${FUNCTIONS})\\((\\(.*?\\)|[^()])*\\)?|\\bwrite\\w*\\(.*\\b(sync|flush):[^)]*\\)?|` +
     '\\b(sync|flush): true|\\bO_D?SYNC\\b',
