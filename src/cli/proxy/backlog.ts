@@ -109,6 +109,11 @@ export class Backlog<E extends Entry> {
     return this.#entries.size === 0;
   }
 
+  /** Whether it waits for the client to read its whole stream, which may no longer be full. */
+  get waitsForClient(): boolean {
+    return this.#wake !== undefined;
+  }
+
   get hasRoom(): boolean {
     const { proxyBacklogBytesMax, proxyBacklogsBytesMax } = limits;
     return this.bytes < proxyBacklogBytesMax && this.#memory.bytes < proxyBacklogsBytesMax;
@@ -127,6 +132,8 @@ export class Backlog<E extends Entry> {
     this.#entries.add(entry);
     this.bytes += this.#memory.count(entry, 1);
     if (!this.#isFlushing) this.#flush().catch((error: unknown) => this.#client.end(error));
+    // The timer has ended if the client has stalled before.
+    else if (this.waitsForClient) this.#stallTimer.start();
     return entry;
   }
 
@@ -165,7 +172,10 @@ export class Backlog<E extends Entry> {
   #room({ bytes }: Entry): Promise<void> {
     if (!this.#client.isFull) return this.#client.account.wait(bytes);
     return new Promise((resolve) => {
-      this.#wake = resolve;
+      this.#wake = () => {
+        this.#wake = undefined;
+        resolve();
+      };
     });
   }
 }

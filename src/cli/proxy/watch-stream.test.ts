@@ -184,6 +184,30 @@ describe('a client without a token', () => {
     expect(member.watches.size).toBe(1);
   });
 
+  it('that stalls after it has read a part of its full stream frees its backlog', async () => {
+    const client = await open([0]);
+    client.fill();
+    await member.write(3);
+    client.call.bufferedBytes = 1;
+    // The first check sees that the client has read.
+    for (const _ of [1, 2]) stall();
+    expect([shared.backlogs.bytes, member.watches.size]).toEqual([0, 0]);
+    await client.drain();
+    expect(client.seen()).toEqual([11, 12, 13]);
+  });
+
+  it('that stays stalled frees the events of a watch that had none at first', async () => {
+    const client = await open([0, 14]);
+    client.fill();
+    for (const _ of [1, 2]) {
+      await member.write(3);
+      stall();
+    }
+    expect([shared.backlogs.bytes, member.watches.size]).toEqual([0, 0]);
+    await client.drain();
+    expect(client.seen(1)).toEqual([14, 15, 16]);
+  });
+
   it('keeps its backlog while it waits for memory, and then gets it in order', async () => {
     const client = await open([0]);
     const { account } = client.call;

@@ -224,7 +224,7 @@ export class WatchStream {
       return;
     }
     // A stream that only waits for memory keeps its backlog, or it would waste its turn.
-    if (!this.#client.isFull) return;
+    if (!this.#backlog.waitsForClient) return;
     for (const pending of [...this.#backlog.entries]) {
       const { watcher, messages, from } = pending;
       if (messages.length === 0) continue;
