@@ -77,15 +77,16 @@ it("the README's table names a single commit below it, and several in a column",
   expect(comparisonTable(results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|\n/s);
 });
 
-it.each(['node26.json', 'aged-large.json'])(
-  'the aged rows of %s are compared with etcd and with the earlier release',
-  (file) => {
-    const figure = rowsNamed(['aged-hot'])[0]?.lines?.[0]?.figure ?? '';
-    expect(pageOf(file, { 'aged-hot': resultOf(figure) })).toMatch(
-      /etcd-node \/ etcd 3.7.5 .*\| 200 \/ 100 \| 2.00 \|.*etcd-node \/ 0.9.0 .*\| 200 \/ 50 \| 4.00 \|/s,
-    );
-  },
-);
+it.each([
+  ['aged-hot', 'node26.json'],
+  ['aged-hot', 'aged-large.json'],
+  ['far-catch-up', 'node26.json'],
+])('the row %s of %s is compared with etcd and with the earlier release', (row, file) => {
+  const figure = rowsNamed([row])[0]?.lines?.[0]?.figure ?? '';
+  expect(pageOf(file, { [row]: resultOf(figure) })).toMatch(
+    /etcd-node \/ etcd 3.7.5 .*\| 200 \/ 100 \| 2.00 \|.*etcd-node \/ 0.9.0 .*\| 200 \/ 50 \| 4.00 \|/s,
+  );
+});
 
 it('other rows are published without their goals and without a third side', () => {
   const page = pageOf('node26.json', { 'txn-put': resultOf('warm.rate') });

@@ -49,9 +49,9 @@ function withoutGoals(tables: string): string {
   return tables.replace(/; goal [\d.]+/g, '').replace(/\*\*(\d[^*]*)\*\*/g, '$1');
 }
 
-/** Only the aged rows are also compared with their third side, which is an earlier release. */
+/** Aged stores and operations are also compared with their third side, which is an earlier release. */
 function tablesOf(results: Results, group: Group): string {
-  const sides = group === 'aged' ? [1, 2] : [1];
+  const sides = group === 'aged' || group === 'operations' ? [1, 2] : [1];
   const tables = sides.map((side) => report(against(results, side), [group]));
   const text = withoutGoals(tables.filter((table) => table !== '').join('\n'));
   if (group !== 'faults' || text === '') return text;
