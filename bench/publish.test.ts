@@ -37,11 +37,11 @@ it.each(Object.entries(publishedFiles()).map(([path, text]) => ({ path, text }))
   ({ path, text }) => expect(read(path)).toBe(text),
 );
 
-it('the results are of one machine, except faults outside the chart, and the fleet of one commit', () => {
+it('the results are of one machine, except faults and long links outside the chart, and the fleet of one commit', () => {
   const charted = SECTIONS.flatMap(({ lines }) => lines.map(([row]) => row));
-  const faults = rowsNamed(['faults']).map(({ name }) => name);
+  const exempt = rowsNamed(['faults', 'far']).map(({ name }) => name);
   const results = FILES.flatMap((file) => Object.entries(saved(file))).filter(
-    ([name]) => charted.includes(name) || !faults.includes(name),
+    ([name]) => charted.includes(name) || !exempt.includes(name),
   );
   expect(new Set(results.map(([, { conditions }]) => conditions.machine)).size).toBe(1);
   expect(new Set(readTrials(RESULTS).map(({ about }) => about.split(',')[0])).size).toBe(1);
