@@ -2,13 +2,22 @@
 
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import {
+  op,
   type ScheduledFault,
   type SimulationContext,
   type SimulationOptions,
   simulate,
 } from '../../index.ts';
+import { seededRandom } from '../../platform/random.ts';
+import { Timeline } from '../../platform/timeline.ts';
 import { Replica } from '../../replica/replica.ts';
+import { SimulatedCluster } from './cluster.ts';
+import { FAULT_KINDS, type SimulationFault } from './fault-kinds.ts';
+import { Injector } from './injector.ts';
+import { MemberFaults } from './member-faults.ts';
 import { planOf } from './options.ts';
+import { startRandomFaults } from './random-faults.ts';
+import type { Fault } from './schedule.ts';
 
 const QUIET = { members: 1, faults: [], duration: '1s', behaveAs: 'etcd-node' } as const;
 const put = ({ client }: SimulationContext) => client.put('a', '1');
@@ -34,6 +43,22 @@ it.each([
   [{ seeds: 4 }, 1, 4],
 ])('with %j begins at seed %d and runs %d', (options, seed, seeds) => {
   expect(planOf({ ...options, workers: [put] })).toMatchObject({ seed, seeds });
+});
+
+it('by default runs three members for 30 s, with a timeout of two minutes', () => {
+  const defaults = { members: 3, durationMs: 30_000, timeoutMs: 120_000 };
+  expect(planOf({ workers: [put] })).toMatchObject(defaults);
+});
+
+it.each<[SimulationOptions['faults'], SimulationFault[], number]>([
+  [undefined, ['worker-crash', 'compaction', 'late-delivery'], 0],
+  ['all', ['late-delivery'], 0],
+  [['all', 'late-delivery'], [], 0],
+  [['late-delivery', { at: 0, kind: 'compaction' }, 'all', { at: 5, kind: 'compaction' }], [], 2],
+])('the faults %j leave out only %j, and schedule %d', (faults, omitted, scheduled) => {
+  const plan = planOf({ faults, workers: [put] });
+  expect(FAULT_KINDS.filter((kind) => !plan.faults.includes(kind))).toEqual(omitted);
+  expect(plan.schedule).toHaveLength(scheduled);
 });
 
 describe.each([
@@ -104,10 +129,7 @@ describe('after a setup that takes longer than the duration', () => {
   };
 
   /** When each call of w2 ends, in tenths of a second. It reads, writes and reads a second apart. */
-  async function endsOf(
-    fault: Omit<ScheduledFault, 'target'>,
-    more: Partial<SimulationOptions> = {},
-  ) {
+  async function endsOf(...given: ScheduledFault[]) {
     let ends: number[] = [];
     const worker = async ({ client, clock }: SimulationContext) => {
       const startMs = clock.now();
@@ -122,13 +144,13 @@ describe('after a setup that takes longer than the duration', () => {
         ends.push(Math.floor((clock.now() - startMs) / 100));
       }
     };
-    const faults = [{ ...fault, target: 'w2' }];
-    await simulate({ ...AFTER_SETUP, ...more, faults, workers: [put, worker, put] });
+    const faults = given.map((fault) => ({ target: 'w2', ...fault }));
+    await simulate({ ...AFTER_SETUP, faults, workers: [put, worker, put] });
     return ends;
   }
 
   const kind = 'worker-pause';
-  it.each<[Omit<ScheduledFault, 'target'>, number[]]>([
+  it.each<[ScheduledFault, number[]]>([
     [{ kind, at: 900, duration: 450 }, [0, 13, 20]],
     [{ kind, at: 900, duration: '1h' }, [0, 30, 30]],
     [{ kind, at: 0, on: 'Put', duration: 450 }, [0, 14, 20]],
@@ -137,8 +159,33 @@ describe('after a setup that takes longer than the duration', () => {
     [{ kind, at: 0, after: 'Put', duration: 1250 }, [0, 10, 22]],
     [{ kind: 'slow-network', at: 900, duration: 900, latency: 120 }, [0, 12, 20]],
     [{ kind: 'slow-network', at: 900, duration: 900 }, [0, 15, 20]],
+    [{ kind: 'member-pause', target: 'm1', at: 900, duration: 450 }, [0, 13, 20]],
+    [
+      { kind: 'member-pause', variant: 'blocked event loop', target: 'm1', at: 900, duration: 450 },
+      [0, 13, 20],
+    ],
   ])('the fault %j delays the calls of its target to %j', async (fault, ends) => {
     expect(await endsOf(fault)).toEqual(ends);
+  });
+
+  it.each<[Partial<ScheduledFault>, Partial<ScheduledFault>, number[]]>([
+    [{ at: 800, duration: 750 }, { at: 900, duration: 200 }, [0, 15, 20]],
+    [{ at: 0, on: 'Put', duration: 10 }, { at: 0, on: 'Put', duration: 450 }, [0, 14, 20]],
+    [
+      { kind: 'slow-network', at: 800, duration: 900, latency: 220 },
+      { kind: 'slow-network', at: 900, duration: 900, latency: 20 },
+      [0, 14, 20],
+    ],
+    [
+      { kind: 'disk', target: 'm1', at: 800, duration: 750 },
+      { kind: 'disk', target: 'm1', at: 900, duration: 200 },
+      [0, 15, 20],
+    ],
+  ])('of the overlapping faults %j and %j, the stronger counts', async (first, second, ends) => {
+    vi.spyOn(process, 'emitWarning').mockReturnValue();
+    onTestFinished(() => void vi.restoreAllMocks());
+    const faults = [first, second].map((fault) => ({ kind, at: 0, ...fault }) as const);
+    expect(await endsOf(...faults)).toEqual(ends);
   });
 
   it('the workers get the whole duration, also beside one that has returned', async () => {
@@ -199,6 +246,8 @@ it('runs check only once a late write has arrived and a crashed member serves ag
 });
 
 describe('over the seeds 5 to 7, of which only the sixth makes a call', () => {
+  const warnings = () => vi.mocked(process.emitWarning).mock.calls.join('\n');
+
   async function resultOf(...faults: ScheduledFault[]) {
     vi.spyOn(process, 'emitWarning').mockReturnValue();
     onTestFinished(() => void vi.restoreAllMocks());
@@ -210,12 +259,15 @@ describe('over the seeds 5 to 7, of which only the sixth makes a call', () => {
       await context.clock.sleep('1h', { signal: context.signal });
     };
     const workers = [() => {}, worker, () => {}];
-    await simulate({ ...QUIET, seed: 6, workers });
-    return simulate({ ...QUIET, seed: 5, seeds: 3, faults, workers });
+    // The calls of `setup` do not count.
+    const setup = ({ client }: SimulationContext) => client.get('a').then(() => undefined);
+    await simulate({ ...QUIET, seed: 6, setup, workers });
+    return simulate({ ...QUIET, seed: 5, seeds: 3, faults, setup, workers });
   }
 
   it('the others are reported as without calls', async () => {
     expect(await resultOf()).toMatchObject({ seedsWithoutCalls: [5, 7] });
+    expect(warnings()).toContain('no worker made a call in seeds 5, 7');
   });
 
   it('a fault counts if any seed injects it, or gives it an effect', async () => {
@@ -232,6 +284,7 @@ describe('over the seeds 5 to 7, of which only the sixth makes a call', () => {
       faults: { 'worker-pause': 1, 'connection-reset': 1, 'slow-network': 0 },
       faultsWithoutEffect: [withoutEffect],
     });
+    expect(warnings()).toMatch(/slow-network.* had no effect in any seed/);
   });
 });
 
@@ -277,6 +330,8 @@ it.each<[string, () => unknown]>([
   ['Math.random()', () => Math.random()],
   ['performance.now()', () => performance.now()],
   ['crypto.randomUUID()', () => crypto.randomUUID()],
+  ['crypto.getRandomValues()', () => crypto.getRandomValues(new Uint8Array(1))],
+  ['process.hrtime.bigint()', () => process.hrtime.bigint()],
   ['fetch()', () => fetch('data:,').catch(() => {})],
 ])('fails a worker that calls %s, even if the result changes nothing', async (name, escapes) => {
   const worker = async (context: SimulationContext) => {
@@ -330,4 +385,225 @@ it('fails if the cluster does not recover, although every worker has returned', 
   };
   const options = { ...QUIET, seed: 1, shrink: false, setup, workers: [worker], check: () => true };
   await expect(simulate(options)).rejects.toThrow('the cluster did not recover');
+});
+
+it('a crashed worker stays down until its longest crash ends, and its next run must return too', async () => {
+  const crash = { kind: 'worker-crash', target: 'w1' } as const;
+  const faults = [
+    { ...crash, at: 100, duration: 200 },
+    { ...crash, at: 150, duration: 500 },
+    { ...crash, at: 200, duration: 10 },
+  ];
+  let starts: number[] = [];
+  const setup = () => {
+    starts = [];
+    return undefined;
+  };
+  const worker = ({ clock, signal }: SimulationContext) =>
+    clock.sleep('1h', starts.push(clock.now()) === 1 ? { signal } : {});
+  const options = { ...QUIET, seed: 1, timeout: 100, shrink: false, setup, faults };
+  await expect(simulate({ ...options, workers: [worker] })).rejects.toThrow('w1 did not return');
+  expect(starts.map((ms) => ms - Number(starts[0]))).toEqual([0, expect.closeTo(650, -1)]);
+});
+
+it('each late-delivery fault takes one write of any kind, which arrives even after the workers return', async () => {
+  const late = { at: 0, kind: 'late-delivery', target: 'w1' } as const;
+  const faults = [
+    { ...late, on: 'Put', duration: 3000 },
+    ...Array.from({ length: 5 }, () => ({ ...late, duration: 40 })),
+  ];
+  const worker = async ({ client }: SimulationContext) => {
+    const { rpc } = client;
+    await client.get('a');
+    for (const write of [
+      () => client.delete('a'),
+      () => client.txn().do(op.put('a', 'txn')).commit(),
+      () => rpc.compact({ revision: 1 }),
+      // Without a deadline, the client would retry the grant.
+      () => rpc.leaseGrant({ ttl: 60 }, { timeoutMs: 5 }),
+      () => rpc.leaseRevoke({ id: 7n }),
+      () => client.put('a', 'late'),
+    ]) {
+      await write().catch(() => {});
+    }
+    await client.put('a', 'prompt');
+  };
+  const check = async ({ client }: SimulationContext) => (await client.get('a')) === 'late';
+  const options = { ...QUIET, seed: 1, duration: '5s', faults, workers: [worker], check };
+  const { timeline } = await simulate(options);
+  expect(
+    timeline
+      .join()
+      .match(/\w+(?= is delivered)|\d+ ms late/g)
+      ?.join(' '),
+  ).toBe(
+    'DeleteRange 40 ms late Txn 40 ms late Compact 40 ms late LeaseGrant 40 ms late ' +
+      'LeaseRevoke 40 ms late Put 3000 ms late',
+  );
+});
+
+it("a reset fails the calls of all the worker's clients, which keep their options and deadlines", async () => {
+  const faults = [
+    { at: 100, kind: 'member-pause', target: 'm1', duration: 800 },
+    { at: 500, kind: 'connection-reset', target: 'w1' },
+  ] as const;
+  const worker = async ({ client, connect, clock }: SimulationContext) => {
+    const [other, hasty] = [connect(), connect({ timeoutMs: 150 })];
+    await Promise.all([client, other, hasty].map((one) => one.get('a')));
+    const startMs = clock.now();
+    await clock.sleep(200);
+    const calls = [
+      client.put('a', ''),
+      other.put('a', ''),
+      hasty.put('a', ''),
+      client.put('a', '', { signal: clock.timeout(50) }),
+    ];
+    const failedMs = await Promise.all(
+      calls.map((call) => call.catch(() => clock.now() - startMs)),
+    );
+    expect(failedMs).toEqual([500, 500, 350, 250].map((ms) => expect.closeTo(ms, -1.5)));
+  };
+  await simulate({ ...QUIET, seed: 1, faults, workers: [worker] });
+});
+
+it('rejects if its signal is aborted, even just before the last seed ends', async () => {
+  const stop = new AbortController();
+  let runs = 0;
+  // The first seed runs twice.
+  const check = () => void (++runs === 3 && stop.abort(new Error('stopped')));
+  const options = { ...QUIET, seeds: 2, signal: stop.signal, workers: [put], check };
+  await expect(simulate(options)).rejects.toThrow('stopped');
+});
+
+it("with behaveAs '3.7', a write times out if a follower's leader crashes", async () => {
+  const faults = [{ at: 100, kind: 'member-crash', target: 'leader' }] as const;
+  const worker = async ({ connect, clock }: SimulationContext) => {
+    const client = connect({ timeoutMs: 20_000 });
+    const statuses = client.endpoints.map((endpoint) => client.rpc.status({}, { endpoint }));
+    const isFollower = (await Promise.all(statuses)).map((s) => s.header?.memberId !== s.leader);
+    client.setEndpoints(client.endpoints.filter((_, i) => isFollower[i]));
+    await clock.sleep(100);
+    await client.put('a', '');
+  };
+  const options = { members: 3, seed: 1, shrink: false, faults, workers: [worker] };
+  await expect(simulate({ ...options, behaveAs: '3.7' })).rejects.toThrow('request timed out');
+});
+
+describe('in a cluster of three that has not started, with the worker at address 4', () => {
+  /** Returns the links, such as `21` from m2 to m1, that are cut or slow just before and after 7 s. */
+  function linksUnder(given: Omit<ScheduledFault, 'at'>): string[] {
+    const faults = [{ at: 0, duration: '7s', ...given }];
+    const { schedule, durationMs } = planOf({ faults, workers: [put] });
+    const cluster = new SimulatedCluster({
+      ...{ seed: 1, random: seededRandom(1), initialMembers: 3, machines: 3, settings: {} },
+      ...{ flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false },
+    });
+    const { network, timeline } = cluster;
+    const worker = { name: 'w1', number: 4, isActive: true, note() {} };
+    const injector = new Injector(cluster, [worker as never], durationMs);
+    for (const fault of schedule) injector.add(fault);
+    const links = [1, 2, 3, 4].flatMap((from) => [1, 2, 3, 4].map((to) => [from, to] as const));
+    const stateOf = ([from, to]: readonly [number, number]): string => {
+      const { isCut, lost, repeated, delayMs, jitterMs } = network.link(from, to);
+      return [isCut, lost, repeated, delayMs, jitterMs].join();
+    };
+    const healthy = stateOf([1, 2]);
+    return [6990, 7010].map((ms) => {
+      while (timeline.runNext(ms));
+      return links.flatMap((link) => (stateOf(link) === healthy ? [] : link.join(''))).join(' ');
+    });
+  }
+
+  it.each<[Omit<ScheduledFault, 'at'>, unknown]>([
+    [{ kind: 'worker-partition', target: 'w1' }, '14 24 34 41 42 43'],
+    [{ kind: 'worker-partition', target: 'w1', from: 'm2' }, '24 42'],
+    [{ kind: 'slow-network', target: 'w1' }, '14 24 34 41 42 43'],
+    [{ kind: 'slow-network', target: 'm2' }, '12 21 23 32'],
+    [{ kind: 'slow-network', target: 'm2', variant: 'bad network' }, '12 13 21 23 31 32'],
+    [{ kind: 'member-partition', target: 'm2' }, '12 21 23 32'],
+    [
+      { kind: 'member-partition', target: 'm2', variant: 'one-way cut' },
+      expect.stringMatching(/^(2\d ?)+$|^(\d2 ?)+$/),
+    ],
+    [
+      { kind: 'member-partition', target: 'm2', variant: 'network split' },
+      expect.stringMatching(/^(\d\d ?){4}$/),
+    ],
+  ])('the fault %j affects exactly its links, for its duration', (fault, links) => {
+    expect(linksUnder(fault)).toEqual([links, '']);
+  });
+});
+
+it.each([
+  ['kill', 1],
+  ['crash of all members', 2],
+])(
+  'the variant %s keeps %d members down, also if they were down already',
+  async (variant, down) => {
+    const faults = [
+      { at: 0, kind: 'member-crash', target: 'm2', variant, duration: 100 },
+      { at: 50, kind: 'member-crash', target: 'm2', variant, duration: 6500 },
+    ] as const;
+    const worker = async ({ client, clock }: SimulationContext) => {
+      await clock.sleep(6400);
+      const read = (endpoint: string) =>
+        client.get('a', { endpoint, serializable: true, timeoutMs: 20 });
+      const reads = await Promise.allSettled(client.endpoints.map(read));
+      expect(reads.filter(({ status }) => status === 'rejected')).toHaveLength(down);
+    };
+    await simulate({ ...QUIET, members: 2, seed: 1, duration: '7s', faults, workers: [worker] });
+  },
+);
+
+it('random faults of every kind, variant and target strike over the seeds, up to the end', () => {
+  const faults: Fault[] = [];
+  for (let seed = 1; seed <= 100; seed++) {
+    const timeline = new Timeline();
+    const machines = ['m1', 'm2', 'm3'].map((name) => ({ name }));
+    const worker = { name: 'w1' };
+    const injector = {
+      ...{ cluster: { machines, leader: machines[0] }, workers: [worker], durationMs: 60_000 },
+      get nowMs() {
+        return timeline.nowMs;
+      },
+      at: (ms: number, fn: () => void) => timeline.at(Math.max(ms, timeline.nowMs), fn),
+      inject: (fault: Fault) => faults.push(fault),
+      add: (fault: Fault) => faults.push(fault),
+    } as unknown as Injector;
+    startRandomFaults(injector, FAULT_KINDS, seededRandom(seed));
+    for (let ms = 0; ms < 60_000; ms += 1000) {
+      while (timeline.runNext(ms));
+      for (const moment of ['request', 'response', 'arrival'] as const) {
+        injector.onMoment(worker as never, moment, 'Put');
+      }
+    }
+  }
+  const late = faults.filter(({ at }) => at > 45_000);
+  const seen = (field: keyof Fault) => new Set(late.flatMap((fault) => fault[field] ?? []));
+  expect(seen('kind')).toEqual(new Set(FAULT_KINDS));
+  expect(seen('variant')).toEqual(new Set(MemberFaults.variantsOf(FAULT_KINDS)));
+  expect(seen('target')).toEqual(new Set(['leader', 'm2', 'm3', 'w1']));
+  expect([seen('on').size, seen('after').size, seen('from').size]).toEqual([1, 1, 3]);
+  const ofWorker = late.filter(({ target }) => target === 'w1');
+  const longestOf = (kind: SimulationFault, among: Fault[]) =>
+    Math.max(...among.map((fault) => (fault.kind === kind && fault.duration) || 0));
+  const workerKinds = new Set(ofWorker.map(({ kind }) => kind));
+  expect(workerKinds.size).toBe(6);
+  // A pause must be able to outlast a lease, and a member's fault an election.
+  expect(longestOf('worker-pause', ofWorker)).toBeGreaterThan(20_000);
+  for (const kind of ['member-crash', 'member-pause', 'member-partition', 'disk'] as const) {
+    expect(longestOf(kind, late)).toBeGreaterThan(3000);
+  }
+});
+
+it('a schedule does not replace the random faults', async () => {
+  const faults = [
+    { at: 0, kind: 'worker-pause', target: 'w1', duration: 10 },
+    'compaction',
+  ] as const;
+  const worker = async (context: SimulationContext) => {
+    while (!context.signal.aborted) await put(context).then(() => context.clock.sleep('5s'));
+  };
+  const result = await simulate({ ...QUIET, seed: 1, duration: '15s', faults, workers: [worker] });
+  expect(result.faults.compaction).toBeGreaterThan(0);
 });
