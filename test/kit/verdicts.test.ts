@@ -5,15 +5,27 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { encodeLeaseGrantResponse } from '../../src/codec/gen/etcdserverpb.ts';
 import { encode } from '../../src/codec/wire.ts';
-import { type Etcd, op, startCluster, startEtcd } from '../../src/index.ts';
+import {
+  type CallFilter,
+  type Etcd,
+  key,
+  op,
+  startCluster,
+  startEtcd,
+  ValueError,
+} from '../../src/index.ts';
+import { checkEffect } from '../../src/kit/control/checks.ts';
 import { startControl } from '../../src/kit/control/server.ts';
+import { withArguments } from '../../src/kit/dev/arguments.ts';
+import { syntaxOf, withCluster } from '../../src/kit/dev/test-cluster.ts';
 import { Journal } from '../../src/kit/embed/calls/journal.ts';
+import { Pause } from '../../src/kit/embed/faults/pause.ts';
 import type { FixtureOptions } from '../../src/kit/embed/fixture.ts';
 import { LeaseHolders } from '../../src/kit/embed/leases/holders.ts';
 import { clusterKit, memberKit, type Suite } from '../../src/kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures, TestRun } from '../../src/kit/embed/runners/test-run.ts';
 import { controlCaller } from '../support/control.ts';
-import { gatewayPut } from '../support/post.ts';
+import { gatewayPut, post } from '../support/post.ts';
 
 describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
   /** Begins a test as every runner does. The runner calls `check` after a test has passed. */
@@ -116,8 +128,143 @@ it('a fault on the response of a write is not used up by a transaction that writ
       .do(op.put('a', '', { lease }))
       .commit();
   await expect(putWith(7n)).rejects.toThrow('lease not found');
+  await etcd.client.txn().if(key('a').isMissing()).do(op.get('a')).else(op.put('a', '')).commit();
+  await etcd.client.txn().do(op.get('a')).commit();
   expect(fault.hits).toBe(0);
   await expect(putWith(0n)).rejects.toThrow('made to fail');
+  etcd.fail({ isWrite: false, code: 'INTERNAL' });
+  await putWith(0n);
+  await expect(etcd.client.get('a')).rejects.toThrow('made to fail');
+});
+
+it("a link's fault waits for that link's call, even across a restart", async () => {
+  await using etcd = await startEtcd({ time: 'manual' });
+  const [other, link] = [await etcd.link(), await etcd.link()];
+  link.fail({ method: 'put', code: 'INTERNAL' });
+  await etcd.restart();
+  const statuses: number[] = [];
+  for (const via of [etcd, other, link]) statuses.push((await gatewayPut(via, 'a')).status);
+  expect(statuses).toEqual([200, 200, 500]);
+  expect([other, link].map((one) => one.calls({ outcome: 'OK' }).length)).toEqual([1, 0]);
+});
+
+it('faults on streams reach every open stream, later requests, and any key of an event', async () => {
+  await using etcd = await startEtcd({ time: 'manual' });
+  const watch = () => post(etcd, 'watch', { create_request: { key: btoa('a') } });
+  const open = [await watch(), await watch()];
+  expect(etcd.fail({ method: 'watch', times: 2 }).hits).toBe(2);
+  await Promise.all(open.map((response) => response.text()));
+
+  const onRequest = etcd.fail({ method: 'watch', key: 'a', code: 'INTERNAL' });
+  expect([await (await watch()).text(), onRequest.hits]).toEqual([
+    expect.stringContaining('made to fail'),
+    1,
+  ]);
+
+  await etcd.client.watch({ prefix: '' }).ready();
+  const hold = etcd.hold({ method: 'watchEvent', key: 'b' });
+  for (const count of [1, 2]) {
+    await etcd.client
+      .txn()
+      .do(...[...'abc'].map((name) => op.put(name, '')))
+      .commit();
+    await hold.reached({ count });
+  }
+});
+
+it('a pause lasts until the last of several is cleared', () => {
+  const pause = new Pause();
+  const [first, second] = [pause.begin(), pause.begin()];
+  const work = vi.fn();
+  pause.run(work);
+  first.clear();
+  expect(work).not.toHaveBeenCalled();
+  second.clear();
+  expect(work).toHaveBeenCalledOnce();
+});
+
+it("a link's pause stops its client's timers and its traffic", async () => {
+  await using etcd = await startEtcd();
+  const link = await etcd.link();
+  const pause = link.pause();
+  const settled = vi.fn();
+  const calls = [link.client.put('a', '', { timeoutMs: 1 }), gatewayPut(link, 'b')];
+  const ended = Promise.all(calls.map((call) => call.then(settled, settled)));
+  // Without the pause, both calls would end before these later ones.
+  for (let i = 0; i < 3; i++) await gatewayPut(etcd, 'c');
+  expect([Object.keys(await etcd.dump()), settled.mock.calls]).toEqual([['c'], []]);
+  pause.clear();
+  await ended;
+});
+
+it('unhitFaults lists every kind of fault, also after a reset, and only like faults replace each other', async () => {
+  await using cluster = await startCluster(2, { time: 'manual' });
+  const link = await cluster.link();
+  // Nothing can hit these, because no event loop turn passes before the reset clears them.
+  const faults = [
+    cluster.partition(['m1'], ['m2']),
+    cluster.isolate('m1'),
+    cluster.isolate('m2'),
+    cluster.disturb('m1', 'm2', { loss: 0.5 }),
+    cluster.disturb('m2', 'm1', { delay: '1s' }),
+    cluster.disturbDisk('m2', { delay: '1s' }),
+    cluster.disturbDisk('m1', { error: 'EIO' }),
+    cluster.pause('m2'),
+    link.delay('1s'),
+    link.blackHole(),
+    link.silenceConnections(),
+  ];
+  expect(faults.filter(({ isActive }) => !isActive)).toEqual([]);
+  await cluster.reset();
+  expect(
+    cluster
+      .callLog()
+      .unhitFaults.map(({ text }) => text.split('(')[0])
+      .join(' '),
+  ).toBe(
+    'partition isolate isolate disturb disturb m2.disturbDisk m1.disturbDisk m2.pause ' +
+      'link1.delay link1.blackHole link1.silenceConnections',
+  );
+});
+
+it('diff compares exactly the two revisions, and dump and diff keep keys that look alike apart', async () => {
+  await using etcd = await startEtcd();
+  const { client } = etcd;
+  const binary = Uint8Array.of(0xff);
+  await client.put('a', '1');
+  await client.put('gone', '');
+  await client.put('a', '2');
+  await client.delete('gone');
+  await client.put(binary, binary);
+  await client.put('base64:/w==', 'text');
+  expect(await etcd.diff(0, 2)).toEqual({ a: { from: null, to: '1' } });
+  expect(await etcd.diff(3, 5)).toEqual({
+    a: { from: '1', to: '2' },
+    gone: { from: '', to: null },
+  });
+  expect(await etcd.diff(5)).toEqual({
+    'base64:/w==': { from: null, to: 'text' },
+    'base64:/w==_': { from: null, to: 'base64:/w==' },
+  });
+  expect(Object.keys(await etcd.dump())).toHaveLength(3);
+  await expect(etcd.diff(undefined as never)).rejects.toThrow('needs the revision');
+});
+
+it('a rewind keeps the exclusions of its checkpoint, and leaves the rest to a later rewind', async () => {
+  await using etcd = await startEtcd();
+  const keys = ['a/1', 'a/skip', 'b/1', 'b/later', 'c/1'];
+  const write = (value: string) =>
+    etcd.client
+      .txn()
+      .do(...keys.map((name) => op.put(name, value)))
+      .commit();
+  await write('old');
+  const checkpoint = await etcd.checkpoint({ prefixes: ['a/', 'b/'], exclude: ['x', 'a/skip'] });
+  await write('new');
+  const valuesAfter = (exclude: string[]) =>
+    etcd.rewind(checkpoint, { exclude }).then(async () => Object.values(await etcd.dump()).join());
+  expect(await valuesAfter(['b/later'])).toBe('old,new,old,new,new');
+  expect(await valuesAfter([])).toBe('old,new,old,old,new');
 });
 
 it('waitForCall counts only the matching calls that follow after, and returns the last of count', async () => {
@@ -222,6 +369,44 @@ it.each([
   },
 );
 
+it('a filter sees conditions, both branches, nested transactions, open ranges and outcomes', async () => {
+  await using etcd = await startEtcd();
+  const { client } = etcd;
+  const put = (name: string) => ({ request_put: { key: btoa(name) } });
+  await client.txn().if(key('if').isMissing()).do(op.get('then')).commit();
+  await post(etcd, 'kv/txn', { failure: [{ request_delete_range: { key: btoa('else') } }] });
+  await post(etcd, 'kv/txn', { success: [{ request_txn: { failure: [put('nested')] } }] });
+  await post(etcd, 'kv/range', { key: btoa('u'), range_end: btoa('\0') });
+  etcd.fail({ code: 'CANCELLED' });
+  await client.delete('a').catch(() => {});
+  await client.get('a', { isBackground: true } as never);
+  const ids = etcd.calls().map(({ id }) => id);
+  const expected: [CallFilter, number[]][] = [
+    [{ key: 'if' }, [0]],
+    [{ key: 'else' }, [1]],
+    [{ key: 'nested' }, [2]],
+    [{ prefix: 'z' }, [3]],
+    [{ isWrite: true }, [1, 2, 4]],
+    [{ isWrite: false }, [0, 3, 5]],
+    [{ outcome: 'CANCELLED' }, [4]],
+    [{ key: 'a', outcome: 'OK' }, [5]],
+    [{ key: 'a', isBackground: false }, [4]],
+    [{ method: 'delete' }, [4]],
+  ];
+  const found = (filter: CallFilter) => etcd.calls(filter).map(({ id }) => ids.indexOf(id));
+  expect(expected.map(([filter]) => [filter, found(filter)])).toEqual(expected);
+  // A filter that can match nothing would prove that no such call was made.
+  for (const filter of [
+    { method: 'putt' },
+    { method: 'put', isWrite: false },
+    { method: 'leaseGrant', key: 'a' },
+    { key: 'a', prefix: 'b' },
+    { after: Number.NaN },
+  ]) {
+    expect(() => etcd.calls(filter as CallFilter)).toThrow(ValueError);
+  }
+});
+
 it('calls refuses to count what the log has dropped, and leaves out the call that after names', async () => {
   await using etcd = await startEtcd({ callLogSize: 3 });
   for (const key of 'abcde') await etcd.client.put(key, '');
@@ -256,9 +441,22 @@ it.each([
   if (dropped > 0) expect(() => log.checkCompleteAfter(dropped - 1)).toThrow('has dropped');
 });
 
-it('calls throws if the call log is off, instead of finding no calls', async () => {
+it('a call log that overflows after a reset refuses to count what it has dropped since', () => {
+  const log = new Journal({ monotonic: () => 0 } as never, 3);
+  for (let id = 1; id <= 10; id++) {
+    log.note('state', '');
+    if (id === 5) log.clear();
+    if (id === 8) log.checkCompleteAfter(0);
+  }
+  log.checkCompleteAfter(7);
+  expect(() => log.checkCompleteAfter(6)).toThrow('has dropped its 2 oldest');
+});
+
+it('without a call log, calls throws instead of finding no calls, and faults still strike', async () => {
   await using etcd = await startEtcd({ callLogSize: 0 });
   expect(() => etcd.calls()).toThrow('the call log is off');
+  etcd.fail({ method: 'put', key: 'a', code: 'INTERNAL' });
+  await expect(etcd.client.put('a', '')).rejects.toThrow('made to fail');
 });
 
 it('waitForCall counts a held call once, when it ends, and adds later calls to earlier ones', async () => {
@@ -440,6 +638,41 @@ it('the control API reports every fault without a hit when a store closes, even 
   }
   const { unhitFaults } = await close(store.path);
   expect(unhitFaults.map(({ path }) => path)).toEqual([cleared.path, ofLink.path, hold.path]);
+});
+
+it.each<[string, object]>([
+  ['delay', { duration: '0s' }],
+  ['advance', { duration: 0 }],
+  ['disturbDisk', { name: 'm1', delay: '0s' }],
+  ['disturb', { from: 'm1', to: 'm1', delay: '1s' }],
+  ['disturb', { from: 'm1', to: 'm2', loss: 0 }],
+  ['partition', { groups: [['m1'], ['m1', 'm2']] }],
+  ['heal', {}],
+])('the control API refuses %s with %j, which would have no effect', (name, body) => {
+  const cluster = { names: ['m1', 'm2'], member() {} };
+  const cleared = () => [{ isActive: false } as never];
+  expect(() => checkEffect(name, cluster, body, cleared)).toThrow(/ needs |nothing to/);
+});
+
+it('run and serve give their flags to the cluster, and to the stores of the control API', async () => {
+  const words = ['--control', '--behave-as=3.7', '--order-seed=0', '--max-txn-ops=1'];
+  const answers: unknown[] = [];
+  await withArguments(words, syntaxOf(''), (given) =>
+    withCluster(
+      given,
+      async ({ ETCD_CONTROL_URL: url = '', ETCD_CONTROL_TOKEN: token = '' }, cluster) => {
+        const get = { request_range: { key: btoa('a') } };
+        const store = await controlCaller({ url, token }).post('/stores');
+        for (const etcd of [cluster, store]) {
+          const { status } = await post(etcd, 'kv/txn', { success: [get, get] });
+          answers.push(status, Reflect.get(etcd, 'orderSeed'));
+        }
+        return 0;
+      },
+    ),
+  );
+  // A store has an order seed only if it behaves as etcd.
+  expect(answers).toEqual([400, 0, 400, 0]);
 });
 
 it.runIf(process.platform !== 'win32').each([
