@@ -111,6 +111,7 @@ describe('lab patroni run', () => {
     [['until new-leader within 10200ms', 'until healthy within 10200ms'], 0],
     [['until new-leader within 9800ms', 'until healthy'], 1],
     [['until new-leader', 'until healthy within 9700ms'], 1],
+    [['until new-leader', 'wait 1s', 'kill pg2', 'until new-leader within 5s'], 1],
     [
       ['wait 5s', 'until new-leader within 5200ms', 'until no-leader within 1s', 'until healthy'],
       1,
@@ -142,6 +143,17 @@ describe('lab patroni run', () => {
       code,
       junit: expect.stringContaining(`<testsuites tests="3" ${counts}`),
     });
+  });
+
+  it('waits for the end of every timed fault, and gives the cluster settle to recover', async () => {
+    const session = replay(FAILOVER);
+    const verdict = vi.spyOn(session, 'verdict');
+    vi.spyOn(session, 'perform').mockImplementationOnce(async () => ({
+      ended: setImmediate().then(() => setTimeout(30_000)),
+    }));
+    const steps = ['cut pg1 for 30s', 'cut pg2 for 1s'];
+    expect((await command('run', { steps, settle: '7s', expect: ['same-leader'] })).code).toBe(1);
+    expect(verdict.mock.calls).toMatchObject([[{ settleMs: 7000 }]]);
   });
 
   it('exits with 2 if the cluster is not healthy before the first step', async () => {

@@ -1,5 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import type { Lab } from '../cluster/lab.ts';
+import { setMode } from '../cluster/nodes.ts';
+import type { LabOptions } from '../config/options.ts';
 import { type Faults, WATCHDOG_RESET } from '../faults/faults.ts';
 import { Session } from '../session.ts';
 import { divergenceOf, readFinal, settle } from './final.ts';
@@ -18,7 +20,10 @@ vi.mock('../cluster/nodes.ts', async (original) => ({
   timingOf: () => ({ ttlMs: 30_000, loopMs: 10_000 }),
   failoverMsOf: () => 50_000,
   whyNotLeader: async () => null,
+  setMode: vi.fn(),
+  untilModesApply: async () => {},
 }));
+vi.mock('../cluster/start.ts', () => ({ startAll: async () => {}, beginRecord: async () => {} }));
 
 const PRIMARY = { node: 'pg1', timeline: 2, ids: new Set([1, 2]), clientIds: new Set([1]) };
 
@@ -143,4 +148,46 @@ it.each([
 ])('after the faults %j, a lab must watch for another %d ms', (spans, ms) => {
   const faults = spans.map(([fromMs, toMs]) => ({ action: 'kill', fromMs, toMs }));
   expect(Session.prototype.unwatchedMs.call({ record: { faults }, now: () => 60_000 })).toBe(ms);
+});
+
+it('a lab also watches a wipe of etcd, from its end', () => {
+  const faults = [{ action: 'wipe-dcs', fromMs: 20_000, toMs: 30_000 }];
+  const session = { record: { faults }, now: () => 60_000 };
+  expect(Session.prototype.unwatchedMs.call(session)).toBe(20_000);
+});
+
+/** A session on a healthy lab, which has started no program. */
+function sessionWith(options: Partial<LabOptions>): Session {
+  const prepared = { directory: { folder: '', nodes: [], members: [] }, changes: [] };
+  const { signal } = new AbortController();
+  const session = new Session(prepared as never, options as LabOptions, () => {}, signal);
+  Object.assign(session.lab, labWith('none', {}));
+  return session;
+}
+
+it.each([true, false])('a session sets failsafe to %s and sync to the opposite', async (isOn) => {
+  vi.mocked(setMode).mockClear();
+  await sessionWith({ failsafe: isOn, sync: !isOn }).start();
+  expect(vi.mocked(setMode).mock.calls.map((args) => args.slice(2))).toEqual([
+    ['failsafe_mode', isOn],
+    ['synchronous_mode', !isOn],
+  ]);
+});
+
+it('a verdict omits only the lost rows that were reported before its window, for the same client', async () => {
+  const session = sessionWith({});
+  const { writes, clients } = session.record;
+  const row = (id: number) =>
+    ({ id, node: 'pg2', startMs: 0, endMs: 10, outcome: 'acknowledged' }) as const;
+  writes.push(row(1), row(9));
+  for (let i = 0; i < 2; i++) expect((await session.verdict()).lost).toEqual([9]);
+  writes.push(row(10));
+  // The clients have a table of their own, which lacks row 1 too.
+  clients.libpq = [row(1), row(9)];
+  Object.assign(session.lab.timeline, { now: () => 90_000 });
+  expect(await session.verdict({ fromMs: 70_000 })).toMatchObject({
+    lost: [10],
+    lostBefore: 1,
+    clients: { libpq: { lost: [1, 9] } },
+  });
 });

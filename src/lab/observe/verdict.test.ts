@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { emptyRecord, type LabRecord, trim, type Write } from './record.ts';
+import { emptyRecord, excerptOf, type LabRecord, trim, type Write } from './record.ts';
 import { describeVerdict, type Final, isUnknown, type Unknown, verdictOf } from './verdict.ts';
 
 type Made = Omit<Write, 'id'>;
@@ -73,6 +73,19 @@ describe('availability', () => {
       writers: ['pg1', 'pg2'],
     });
   });
+
+  it.each(['failed', 'unknown'] as const)(
+    'counts a short gap with a %s write as downtime, also long after an earlier primary has hung',
+    (outcome) => {
+      const earlier = [...steady('pg3', 0, 1000), ...steady('pg1', 1000, 5000)];
+      const record = recordOf(
+        earlier,
+        write('pg1', 5000, 5005, outcome),
+        steady('pg1', 5400, 6000),
+      );
+      expect(judge(record, 6000).unavailableMs).toBe(600);
+    },
+  );
 
   it('counts a primary that is still frozen as an ongoing outage', () => {
     const record = recordOf(steady('pg1', 0, 1000), write('pg1', 1000, null, 'unknown'));
@@ -178,6 +191,20 @@ describe('a write probe that cannot log in to PostgreSQL', () => {
       splitBrain: UNKNOWN,
     });
     expect(verdict.text).toContain('Availability: unknown (pg1: password authentication failed)');
+  });
+
+  it('counts in any outage, after an earlier such time, and in an excerpt', () => {
+    const whole = recordOf(...[0, 5000, 10_000, 15_000].map((ms) => steady('pg1', ms, ms + 1000)));
+    const spans = [100, 7000].map((fromMs) => ({
+      ...blind,
+      node: null,
+      fromMs,
+      toMs: fromMs + 100,
+    }));
+    whole.blind.push(...spans);
+    expect(judge(whole, 16_000).unavailableMs).toEqual(UNKNOWN);
+    whole.blind.push({ ...blind, node: 'pg2' });
+    expect(judge(excerptOf(whole, 15_000), 1000).splitBrain).toEqual(UNKNOWN);
   });
 
   it('makes split brain unknown, unless two other primaries were observed', () => {

@@ -123,6 +123,10 @@ it('an expectation with "for <client>" is evaluated against that client\'s write
     resultOf(record, finalOf(record, 'pg1'), [`unavailable-at-most 5s${client}`]).status;
   const clients = ['', ' for reconnecting', ' for cancelling'];
   expect(clients.map(statusFor)).toEqual(['passed', 'failed', 'error']);
+  const limits = ['stall-at-most 11s for reconnecting', 'no-lost-writes for reconnecting'];
+  // The final state has the rows of the persistent connections, but not those of the clients.
+  const { checks } = resultOf(record, finalOf(record, 'pg1'), limits);
+  expect(checks.map(({ status }) => status)).toEqual(['passed', 'unknown']);
   expect(() => statusFor(' for haproxy')).toThrow('needs --haproxy');
   expect(() => statusFor(' for me')).toThrow('unknown client "me"');
 });

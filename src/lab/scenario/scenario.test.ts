@@ -87,6 +87,17 @@ it.each([
   expect(steps.at(-1)).toMatchObject({ action: { args: [setting] } });
 });
 
+it('the scenario parser keeps the options of the lab, also one that is off, and settle', () => {
+  const plain = { nodes: 4, members: 5, tls: true, failsafe: false, sync: true, haproxy: true };
+  const tags = { tags: { nosync: true } };
+  const lab = { ...plain, 'node-config': { pg1: tags, pg3: tags } };
+  const file = { lab, steps: ['wait 1s'], settle: '0s', expect: ['one-primary'] };
+  const { options, settleMs } = parse(JSON.stringify(file));
+  expect(options).toEqual({ ...plain, nodeOverrides: { pg1: tags, pg3: tags } });
+  expect(settleMs).toBe(0);
+  expect(parse(GOOD.replace('nodes: 2', 'sites: 2')).options.sites).toBe('2');
+});
+
 it('flags override scenario options, and --config replaces the whole configuration', () => {
   const text = GOOD.replace('prod/patroni.yml', '{bootstrap: {dcs: {synchronous_mode: on}}}');
   const overrides = { bootstrap: { dcs: { synchronous_mode: true } } };

@@ -60,6 +60,25 @@ it("a pass is conditional if the lab's Patroni is too old for a setting", () => 
   expect(check?.conditionIds).toEqual(['patroni-version']);
 });
 
+it('a defect in the files fails its check, even if accepted, and so does any condition that is not', () => {
+  const reading = (id: string, status: string, check: string) =>
+    ({ id, rule: id, text: id, status, affects: { any: [check] } }) as never;
+  const readings = [
+    reading('defect', 'failed', 'one-primary'),
+    reading('accepted', 'conditional', 'replicas-rejoin'),
+    reading('open', 'conditional', 'replicas-rejoin'),
+  ];
+  const demands = {
+    ...DEMANDS,
+    readings,
+    failsConditional: true,
+    accepted: ['defect', 'accepted'],
+  };
+  expect(statusesOf(trialOf('node-crash', FAILOVER, { demands }))).toBe(
+    'passed failed passed failed',
+  );
+});
+
 it('the check reports an error if a Patroni hang causes no failover', () => {
   expect(trialOf('patroni-hang', STEADY).status).toBe('error');
 });
@@ -132,6 +151,8 @@ it("the check detects when a passing rerun would hide the first run's failure", 
   const first = trialOf('partition', SPLIT, { strain: 'too busy' });
   expect(hidesFailure(trialOf('partition', FAILOVER), first)).toBe(true);
   expect(hidesFailure(trialOf('partition', SPLIT), first)).toBe(false);
+  const verdict = { ...must(first.verdict, 'it has a verdict'), lost: [] };
+  expect(hidesFailure(trialOf('partition', SPLIT, { verdict }), first)).toBe(true);
 });
 
 it('a cluster does not count as recovered if the old primary keeps that role longer than the new primary', () => {
@@ -144,6 +165,7 @@ it('a cluster does not count as recovered if the old primary keeps that role lon
 it.each([
   [{ isWritable: false }, 'passed passed failed passed'],
   [{ lost: { unknown: 'unreadable' } }, 'unknown passed passed passed'],
+  [{ splitBrain: { ms: 1, nodes: ['pg1', 'pg2'], spans: [] } }, 'passed failed passed passed'],
 ])(
   'a scenario does not pass if writes through HAProxy have the result %j, although direct writes pass',
   (own, statuses) => {

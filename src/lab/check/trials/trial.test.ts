@@ -1,6 +1,102 @@
-import { expect, it } from 'vitest';
-import type { Write } from '../../observe/record.ts';
-import { whoCannotWrite } from './trial.ts';
+import { describe, expect, it, vi } from 'vitest';
+import {
+  DEMANDS,
+  END_MS,
+  FAILOVER,
+  finalOf,
+  type Phase,
+  recordOf,
+  SETTINGS,
+  SPLIT,
+  STEADY,
+} from '../../../../test/support/lab-result.ts';
+import { must } from '../../../base/assert.ts';
+import { namesOf } from '../../config/options.ts';
+import type { Step } from '../../faults/actions.ts';
+import type { LabRecord, Write } from '../../observe/record.ts';
+import { failuresOf } from './failures.ts';
+import { runTrial, whoCannotWrite } from './trial.ts';
+
+/** What the mocks below report. Time passes only when a trial waits. */
+interface World {
+  nowMs: number;
+  readonly record: LabRecord;
+  /** The preparations and actions of the trial, in order. */
+  readonly done: string[];
+  readonly settings?: object;
+  readonly strain?: string;
+  readonly notStarted?: readonly string[];
+  readonly lacksDcs?: boolean;
+  readonly missesChanges?: boolean;
+}
+let world: World;
+
+vi.mock('../../cluster/lab.ts', async (original) => ({
+  ...(await original<object>()),
+  untilNodes: async () => {},
+  sleep: async (_lab: unknown, ms: number) => {
+    world.nowMs += ms;
+  },
+  async poll(_lab: unknown, _print: unknown, _what: string, obstacle: () => unknown, ms: number) {
+    const endMs = world.nowMs + ms;
+    while (obstacle() !== null && world.nowMs < endMs) world.nowMs += 1000;
+    return obstacle();
+  },
+}));
+vi.mock('../../cluster/members.ts', async (original) => ({
+  ...(await original<object>()),
+  hasQuorum: () => true,
+}));
+vi.mock('../../cluster/nodes.ts', async (original) => ({
+  ...(await original<object>()),
+  dynamicConfigOf: () => ({}),
+  failoverMsOf: () => 8000,
+  leaderOf: () => 'pg1',
+  untilModesApply: async () => {},
+}));
+vi.mock('../../config/directory.ts', async (original) => ({
+  ...(await original<object>()),
+  configOf: () => ({}),
+  nameOf: (_lab: unknown, node: string) => node,
+}));
+vi.mock('../../observe/final.ts', () => ({
+  settle: async () => null,
+  readFinal: async () => ({
+    toMs: END_MS,
+    final: finalOf(world.record, world.record.writes.at(-1)?.node ?? ''),
+  }),
+}));
+vi.mock('../../observe/settings.ts', async (original) => ({
+  ...(await original<object>()),
+  readEffective: async () => ({ ...SETTINGS, ttl: 6, loop_wait: 1, ...world.settings }),
+}));
+vi.mock('./consumer.ts', () => ({
+  Consumer: class {
+    start() {}
+    untilCopied() {}
+    finding = () => ({ status: world.missesChanges ? 'failed' : 'passed', observed: '' });
+    [Symbol.dispose]() {}
+  },
+}));
+vi.mock('./evidence.ts', async (original) => ({
+  ...(await original<object>()),
+  renewsLeaderKey: async () => !world.lacksDcs,
+  watchEvidence: () => () => ({ rebuilt: [], notStarted: world.notStarted ?? [] }),
+}));
+vi.mock('./standbys.ts', () => ({ preferLocalStandbys: () => world.done.push('local standbys') }));
+vi.mock('./strain.ts', () => ({
+  Strain: class {
+    time() {}
+    problem = () => world.strain ?? null;
+    [Symbol.dispose]() {}
+  },
+}));
+vi.mock('./wal.ts', async (original) => ({
+  ...(await original<object>()),
+  watchMissingWal: () => () => undefined,
+  writeWalBefore: (_lab: unknown, bytes: number) => world.done.push(`${bytes} B before`),
+  writeWalDuring: (_lab: unknown, bytes: number) => world.done.push(`${bytes} B during`),
+}));
 
 const commits = (node: string, ...starts: number[]): Write[] =>
   starts.map((startMs, id) => ({ id, node, startMs, endMs: startMs + 5, outcome: 'acknowledged' }));
@@ -21,3 +117,64 @@ it.each(['pg1', 'pg2'])(
     expect(obstacleWith(commits(node, 24_200, 25_200))).toBe(null);
   },
 );
+
+describe('a trial', () => {
+  async function run(name: string, phases: readonly Phase[], given: Partial<World> = {}) {
+    world = { nowMs: 0, record: recordOf(phases), done: [], ...given };
+    const names = namesOf({ sites: '2' });
+    const active: { action: string; targets: readonly string[] }[] = [];
+    const roleOf = (node: string) =>
+      world.record.roles.findLast((one) => one.node === node && one.atMs <= world.nowMs)?.role;
+    const session = {
+      ...{ lab: { ...names, probes: { roleOf, query() {} } }, faults: { active }, changes: [] },
+      now: () => world.nowMs,
+      get record() {
+        const { record, nowMs } = world;
+        // Once the lab has healed, the trial sees the rest of the record.
+        const toMs = world.done.includes('heal') ? END_MS : nowMs;
+        return { ...record, writes: record.writes.filter(({ startMs }) => startMs < toMs) };
+      },
+      perform({ action, args }: Step) {
+        world.done.push([action, ...args].join(' '));
+        active.push({ action, targets: args });
+      },
+    };
+    const failure = failuresOf(names, false).find((one) => one.name === name);
+    const demands = { ...DEMANDS, walBytes: 7, slots: ['cdc'] };
+    return (await runTrial(session as never, must(failure, 'it exists'), demands, '')).trial;
+  }
+
+  it.each<[string, readonly Phase[], string]>([
+    ['partition', FAILOVER, '7 B before, isolate leader, 7 B during, heal'],
+    ['patroni-hang', FAILOVER, 'delay-wal 700ms leader, freeze-patroni leader, heal'],
+    ['site-loss-dc1', FAILOVER, 'local standbys, lose-site dc1, heal'],
+    ['standby-and-dcs', STEADY, 'crash pg2, lose-quorum, heal'],
+    ['standby-loss', STEADY, 'crash pg3, crash pg2, 7 B during, heal'],
+    ['standby-then-primary', FAILOVER, 'crash pg3, crash leader, heal'],
+  ])('of %s takes all its steps, with the synchronous pg3 first', async (name, phases, done) => {
+    const settings = { synchronous_standby_names: 'ANY 1 ("pg3")' };
+    expect(await run(name, phases, { settings })).toMatchObject({ status: 'passed' });
+    expect(world.done.join(', ')).toBe(done);
+  });
+
+  const NO_PRIMARY: readonly Phase[] = [
+    ['pg1', 'primary', 0, 2],
+    ['pg1', 'down', 2],
+  ];
+  it.each<[string, readonly Phase[], Partial<World>, string]>([
+    ['node-crash', FAILOVER, {}, 'passed'],
+    ['node-crash', FAILOVER, { strain: 'too busy' }, 'error'],
+    ['node-crash', FAILOVER, { missesChanges: true }, 'failed no-missed-changes'],
+    ['node-crash', FAILOVER, { notStarted: ['/bin/a'] }, 'failed commands-start'],
+    ['node-crash', SPLIT, {}, 'failed no-lost-writes one-primary'],
+    ['dcs-outage', STEADY, { lacksDcs: true }, 'failed dcs-returns'],
+    ['standby-loss', NO_PRIMARY, {}, 'failed writes-resume no-wal'],
+    ['standby-loss', NO_PRIMARY, { settings: { synchronous_mode_strict: true } }, 'error no-wal'],
+  ])('of %s judges what it has seen: case %#', async (name, phases, given, expected) => {
+    const { status, checks } = await run(name, phases, given);
+    const problems = checks.flatMap((check) =>
+      check.status === 'failed' ? check.text : (check.conditionIds ?? []),
+    );
+    expect([status, ...problems].join(' ')).toBe(expected);
+  });
+});
