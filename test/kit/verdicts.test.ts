@@ -1,6 +1,7 @@
 /** The options and counts of the kit that decide whether a user's test passes. */
 
 import { spawnSync } from 'node:child_process';
+import { PassThrough } from 'node:stream';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { encodeLeaseGrantResponse } from '../../src/codec/gen/etcdserverpb.ts';
@@ -183,18 +184,35 @@ it('a pause lasts until the last of several is cleared', () => {
   expect(work).toHaveBeenCalledOnce();
 });
 
-it("a link's pause stops its client's timers and its traffic", async () => {
+it("a link's pause stops its traffic, and hides the loss of a lease until it ends", async () => {
   await using etcd = await startEtcd();
   const link = await etcd.link();
+  const { signal } = await link.client.lease(600);
   const pause = link.pause();
-  const settled = vi.fn();
-  const calls = [link.client.put('a', '', { timeoutMs: 1 }), gatewayPut(link, 'b')];
-  const ended = Promise.all(calls.map((call) => call.then(settled, settled)));
-  // Without the pause, both calls would end before these later ones.
-  for (let i = 0; i < 3; i++) await gatewayPut(etcd, 'c');
-  expect([Object.keys(await etcd.dump()), settled.mock.calls]).toEqual([['c'], []]);
+  const put = gatewayPut(link, 'paused');
+  await link.expireLeases();
+  // Without the pause, the first put would end before these later ones.
+  for (let i = 0; i < 2; i++) await gatewayPut(etcd, 'later');
+  expect([await etcd.dump(), signal.aborted]).toEqual([{ later: expect.any(String) }, false]);
   pause.clear();
-  await ended;
+  await put;
+  expect(signal.aborted).toBe(true);
+});
+
+it('notifyHolder tells the holder of every expired lease at once', async () => {
+  await using etcd = await startEtcd();
+  const requests = new PassThrough({ objectMode: true });
+  const responses = etcd.client.rpc.leaseKeepAlives(requests)[Symbol.asyncIterator]();
+  const nextTtl = async () => (await responses.next()).value?.ttl;
+  for (const name of ['a/1', 'a/2']) {
+    const { id } = await etcd.client.rpc.leaseGrant({ ttl: 600 });
+    await etcd.client.put(name, '', { lease: id });
+    requests.write({ id });
+    await nextTtl();
+  }
+  await etcd.expireLeases({ prefix: 'a/', notifyHolder: true });
+  requests.end();
+  expect([await nextTtl(), await nextTtl()]).toEqual([0, 0]);
 });
 
 it('unhitFaults lists every kind of fault, also after a reset, and only like faults replace each other', async () => {

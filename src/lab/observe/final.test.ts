@@ -180,12 +180,15 @@ it('a verdict omits only the lost rows that were reported before its window, for
   const row = (id: number) =>
     ({ id, node: 'pg2', startMs: 0, endMs: 10, outcome: 'acknowledged' }) as const;
   writes.push(row(1), row(9));
-  for (let i = 0; i < 2; i++) expect((await session.verdict()).lost).toEqual([9]);
+  const verdictAt = (nowMs: number, fromMs: number) => {
+    Object.assign(session.lab.timeline, { now: () => nowMs });
+    return session.verdict({ fromMs });
+  };
+  for (const nowMs of [50_000, 60_000]) expect((await verdictAt(nowMs, 0)).lost).toEqual([9]);
   writes.push(row(10));
   // The clients have a table of their own, which lacks row 1 too.
   clients.libpq = [row(1), row(9)];
-  Object.assign(session.lab.timeline, { now: () => 90_000 });
-  expect(await session.verdict({ fromMs: 70_000 })).toMatchObject({
+  expect(await verdictAt(90_000, 70_000)).toMatchObject({
     lost: [10],
     lostBefore: 1,
     clients: { libpq: { lost: [1, 9] } },
