@@ -121,17 +121,16 @@ describe('faults', () => {
     expect(await client.get('a')).toBe('b');
   });
 
-  it.each([1, 0.999_999])(
-    'a leader whose outgoing messages have a loss of %d is replaced',
-    async (loss) => {
-      await using cluster = await startCluster(3, { time: 'manual' });
-      const first = await cluster.leader();
-      expect(() => cluster.disturb(first.name, 'm1', { loss: 2 })).toThrow('must be from 0 to 1');
-      for (const name of others(cluster, first)) cluster.disturb(first.name, name, { loss });
-      await cluster.advance('10s');
-      expect((await cluster.leader()).name).not.toBe(first.name);
-    },
-  );
+  it('a leader whose outgoing messages are all lost is replaced', async () => {
+    await using cluster = await startCluster(3, { time: 'manual' });
+    const first = await cluster.leader();
+    expect(() => cluster.disturb(first.name, 'm1', { loss: 2 })).toThrow('must be from 0 to 1');
+    // A loss below 1 takes another path than a cut.
+    for (const [i, name] of others(cluster, first).entries())
+      cluster.disturb(first.name, name, { loss: i === 0 ? 1 : 0.999_999 });
+    await cluster.advance('10s');
+    expect((await cluster.leader()).name).not.toBe(first.name);
+  });
 
   it('a delay between members delays writes', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });

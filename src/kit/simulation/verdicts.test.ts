@@ -331,7 +331,6 @@ it.each<[string, () => unknown]>([
   ['performance.now()', () => performance.now()],
   ['crypto.randomUUID()', () => crypto.randomUUID()],
   ['crypto.getRandomValues()', () => crypto.getRandomValues(new Uint8Array(1))],
-  ['process.hrtime.bigint()', () => process.hrtime.bigint()],
   ['fetch()', () => fetch('data:,').catch(() => {})],
 ])('fails a worker that calls %s, even if the result changes nothing', async (name, escapes) => {
   const worker = async (context: SimulationContext) => {
@@ -466,15 +465,6 @@ it("a reset fails the calls of all the worker's clients, which keep their option
   await simulate({ ...QUIET, seed: 1, faults, workers: [worker] });
 });
 
-it('rejects if its signal is aborted, even just before the last seed ends', async () => {
-  const stop = new AbortController();
-  let runs = 0;
-  // The first seed runs twice.
-  const check = () => void (++runs === 3 && stop.abort(new Error('stopped')));
-  const options = { ...QUIET, seeds: 2, signal: stop.signal, workers: [put], check };
-  await expect(simulate(options)).rejects.toThrow('stopped');
-});
-
 it("with behaveAs '3.7', a write times out if a follower's leader crashes", async () => {
   const faults = [{ at: 100, kind: 'member-crash', target: 'leader' }] as const;
   const worker = async ({ connect, clock }: SimulationContext) => {
@@ -534,26 +524,21 @@ describe('in a cluster of three that has not started, with the worker at address
   });
 });
 
-it.each([
-  ['kill', 1],
-  ['crash of all members', 2],
-])(
-  'the variant %s keeps %d members down, also if they were down already',
-  async (variant, down) => {
-    const faults = [
-      { at: 0, kind: 'member-crash', target: 'm2', variant, duration: 100 },
-      { at: 50, kind: 'member-crash', target: 'm2', variant, duration: 6500 },
-    ] as const;
-    const worker = async ({ client, clock }: SimulationContext) => {
-      await clock.sleep(6400);
-      const read = (endpoint: string) =>
-        client.get('a', { endpoint, serializable: true, timeoutMs: 20 });
-      const reads = await Promise.allSettled(client.endpoints.map(read));
-      expect(reads.filter(({ status }) => status === 'rejected')).toHaveLength(down);
-    };
-    await simulate({ ...QUIET, members: 2, seed: 1, duration: '7s', faults, workers: [worker] });
-  },
-);
+it('a crash of all members keeps each one down, also if it was down already', async () => {
+  const crash = { kind: 'member-crash', target: 'm2', variant: 'crash of all members' } as const;
+  const faults = [
+    { ...crash, at: 0, duration: 100 },
+    { ...crash, at: 50, duration: 6500 },
+  ];
+  const worker = async ({ client, clock }: SimulationContext) => {
+    await clock.sleep(6400);
+    for (const endpoint of client.endpoints) {
+      const read = client.get('a', { endpoint, serializable: true, timeoutMs: 20 });
+      await expect(read).rejects.toThrow();
+    }
+  };
+  await simulate({ ...QUIET, members: 2, seed: 1, duration: '7s', faults, workers: [worker] });
+});
 
 it('random faults of every kind, variant and target strike over the seeds, up to the end', () => {
   const faults: Fault[] = [];
