@@ -7,7 +7,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { newAccount, newResponseMemory } from '../../../test/support/response-memory.ts';
 import { eventually } from '../../../test/support/until.ts';
-import type { EtcdError } from '../../base/errors.ts';
+import { Code, type EtcdError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { contiguous, type Message } from '../../base/message.ts';
 import { keyFromText, NO_LEASE } from '../../base/types.ts';
@@ -267,6 +267,94 @@ describe('a client without a token', () => {
   });
 });
 
+describe.each([
+  ['a token', 'token', LIMITS.proxyBacklogBytesMax],
+  ['a backlog with room', undefined, LIMITS.proxyBacklogBytesMax],
+  ['a backlog that overflows', undefined, 1000],
+])('a slow client with %s', (_, token, proxyBacklogBytesMax) => {
+  beforeEach(() => void Object.assign(limits, { proxyBacklogBytesMax }));
+
+  it('is held back each time it is full, and then gets its events and progress', async () => {
+    const client = await open([0, 0], token);
+    const held: number[] = [];
+    const all: number[] = [];
+    for (const _ of [1, 2, 3]) {
+      client.fill();
+      await member.write(3);
+      held.push(shared.backlogs.bytes);
+      expect([client.seen(), member.paused.size]).toEqual([all, token === undefined ? 0 : 1]);
+      await client.drain();
+      all.push(member.revision - 2, member.revision - 1, member.revision);
+      expect([client.seen(0), client.seen(1), shared.backlogs.bytes]).toEqual([all, all, 0]);
+      await client.request({ case: 'progressRequest', value: {} });
+      for (const watch of member.watches) watch.send({ watchId: NO_WATCH_ID });
+      expect(client.responses.at(-1)).toMatchObject({ watchId: NO_WATCH_ID, events: [] });
+    }
+    expect(new Set(held).size).toBe(1);
+  });
+
+  it('gets its events before a compaction cancels its watch, whose ID is then free', async () => {
+    const client = await open([0], token);
+    client.fill();
+    await member.write(1);
+    member.revision = member.compacted = 13;
+    await member.write(0);
+    await client.drain();
+    await member.write(1);
+    expect([client.seen(), member.watches.size]).toEqual([[11, 'compacted at 13'], 0]);
+    const { length } = client.responses;
+    await client.request({ case: 'cancelRequest', value: { watchId: 0 } });
+    expect(client.responses).toHaveLength(length);
+  });
+
+  it('gets no queued event of a cancelled watch, even if another watch takes its ID', async () => {
+    const client = await open([], token);
+    const value = { ...WATCH_DEFAULTS, key, watchId: 7 };
+    await client.request({ case: 'createRequest', value });
+    client.fill();
+    await member.write(6);
+    client.call.bufferedBytes = 1;
+    await client.request({ case: 'cancelRequest', value: { watchId: 7 } });
+    await client.request({ case: 'createRequest', value });
+    await client.drain();
+    await member.write(1);
+    expect(client.seen(7)).toEqual(['compacted at 0', 17]);
+    await client.request({ case: 'cancelRequest', value: { watchId: 7 } });
+    expect([shared.backlogs.bytes, member.watches.size]).toEqual([0, 0]);
+  });
+
+  it('gets every fragment of a response that has waited', async () => {
+    Object.assign(limits, { proxyChunkBytesMax: 1 });
+    const client = await open([], token);
+    const value = { ...WATCH_DEFAULTS, key, fragment: true };
+    await client.request({ case: 'createRequest', value });
+    client.fill();
+    for (const { send } of member.watches) send({ events: [11, 11, 11].map(eventAt) });
+    await client.drain();
+    expect(client.seen()).toEqual([11, 11, 11]);
+    expect(client.responses.slice(1).map(({ fragment }) => fragment)).toEqual([true, true, false]);
+  });
+});
+
+it('watchers are detached once all backlogs together are full, and lose nothing', async () => {
+  Object.assign(limits, { proxyBacklogsBytesMax: 1 });
+  const clients = [await open([0]), await open([0])];
+  for (const client of clients) client.fill();
+  await member.write(3);
+  expect(member.watches.size).toBe(0);
+  for (const client of clients) await client.drain();
+  expect(clients.flatMap(({ seen }) => seen())).toEqual([11, 12, 13, 11, 12, 13]);
+});
+
+it('BacklogMemory counts a shared buffer once, until its last entry leaves', () => {
+  const entry = { messages: [new Uint8Array(10_000)], bytes: 0 };
+  const counts = ([1, 1, -1, -1, 1, -1] as const).map((step) =>
+    [shared.backlogs.count(entry, step), shared.backlogs.bytes].map((n) => Math.round(n / 10_000)),
+  );
+  expect(counts.join(' ')).toBe('1,1 1,1 -1,1 -1,0 1,1 -1,0');
+  expect(shared.backlogs.bytes).toBe(0);
+});
+
 it('a full stream stops reading at 16 requests, and serves all of them once it has drained', async () => {
   const client = await open([]);
   const { pause, resume } = client.call;
@@ -323,6 +411,35 @@ it.each([
     expect(receiver.events).toHaveBeenCalledTimes(cancels ? 0 : 1);
   },
 );
+
+it('an upstream watch reports progress after a long response, but not before it', async () => {
+  Object.assign(limits, { txnEventsMax: 2 });
+  const client = await open([0]);
+  await client.request({ case: 'progressRequest', value: {} });
+  const send = (fields: Partial<WatchResponse>) => {
+    for (const watch of member.watches) watch.send(fields);
+  };
+  member.revision = 13;
+  send({ events: [11, 12, 13].map(eventAt) });
+  send({ watchId: NO_WATCH_ID });
+  await eventually(() => member.paused.size === 0);
+  send({ watchId: NO_WATCH_ID });
+  send({ events: [eventAt(14)] });
+  expect(client.responses.slice(1).map(({ watchId }) => watchId)).toEqual([0, NO_WATCH_ID, 0]);
+  expect(client.seen()).toEqual([11, 12, 13, 14]);
+});
+
+it('a long response that cannot be encoded ends its clients, and resumes the upstream', async () => {
+  Object.assign(limits, { txnEventsMax: 2 });
+  const event = () => {
+    throw new Error('broken');
+  };
+  Object.assign(upstream, { prefix: { range: (request: unknown) => request, event } });
+  const client = await open([0]);
+  for (const { send } of member.watches) send({ events: [11, 12, 13].map(eventAt) });
+  await eventually(() => member.paused.size === 0);
+  expect(client.call.end).toHaveBeenCalledWith(Code.UNAVAILABLE, expect.stringContaining('broken'));
+});
 
 it('BacklogMemory ends as many stalled streams as it must, but never the newest', () => {
   Object.assign(limits, { proxyBacklogsBytesMax: 10 });
