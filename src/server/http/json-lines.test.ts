@@ -46,6 +46,21 @@ it('a short response, a drain and the end wait for the long responses before the
   expect(caller.account.isConverting).toBe(false);
 });
 
+it('a stream whose queue has emptied sends short responses at once, and queues long ones again', async () => {
+  const { lines, seen } = streamOf();
+  for (const round of ['first', 'second']) {
+    lines.send(messageOf(LONG));
+    expect(lines.bufferedBytes).toBeGreaterThan(LONG.length);
+    lines.onDrain(() => seen.push(`${round} drain`));
+    await eventually(() => seen.length > 1);
+    lines.send(messageOf('short'));
+    lines.onDrain(() => seen.push('idle'));
+    expect(seen.splice(0)).toEqual([LONG, `${round} drain`, 'short', 'idle']);
+  }
+  lines.end(null);
+  expect(seen).toEqual([null]);
+});
+
 it('an error ends the stream at once and only once, and frees the queue', async () => {
   const { lines, seen, caller } = streamOf(messageOf(LONG), messageOf(LONG));
   lines.end(errors.noLeader);

@@ -337,6 +337,27 @@ describe('an election Observe stream', () => {
     expect(seen(stream)).toEqual(['e/1=a@3', 'e/1=b@4', 'e/1=c@5']);
   });
 
+  it('follows a change of leader each time that its slow client has caught up', async () => {
+    let { value } = await campaign(1, 'one');
+    const stream = observe();
+    await services.clock.settle();
+    seen(stream);
+    for (const id of [2, 3]) {
+      stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
+      await proclaim(value?.leader ?? null, 'last');
+      await resign(value?.leader ?? null);
+      ({ value } = await campaign(id, 'next'));
+      stream.output.drain();
+      await services.clock.settle();
+      const { revision } = services.store;
+      expect(seen(stream)).toEqual([
+        `e/${id - 1}=last@${revision - 2}`,
+        `e/${id}=next@${revision}`,
+      ]);
+    }
+    expect(services.hub.watcherCount).toBe(1);
+  });
+
   it('waits while the memory for responses is used up, and misses nothing', async () => {
     const { value } = await campaign(1, 'one');
     const account = newAccount(newResponseMemory());

@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { Follower, startLeader, stateOf } from '../../../test/support/follower.ts';
 import { putRequest } from '../../../test/support/put-request.ts';
 import {
@@ -277,6 +277,24 @@ describe('range streams', () => {
     expect(keys).toHaveLength(revision === 40 ? 39 : 50);
     expect(chunks.at(-1)).toMatchObject({ header: { revision: 51 }, count: keys.length });
   });
+
+  it.each([{}, { limit: 23 }, { revision: 40, limit: 12 }, { keysOnly: true }])(
+    'with %o add up to the range if each chunk and the count take several steps',
+    async (more) => {
+      await fill(50);
+      const request = { key: k('k000008'), rangeEnd: k('k000019'), prevKv: false };
+      await services.run(services.kv.deleteRange(request));
+      const expected = await range('k', { ...all, ...more });
+      const { stepKeysMax } = limits;
+      onTestFinished(() => void Object.assign(limits, { stepKeysMax }));
+      Object.assign(limits, { stepKeysMax: 3 });
+      services.yields.between = () => {
+        services.kv.put(putRequest(`k00004${services.yields.count}x`)).catch(() => {});
+      };
+      const chunks = await read('k', { ...all, ...more });
+      expect({ ...chunks.at(-1), kvs: chunks.flatMap(({ kvs }) => kvs) }).toEqual(expected);
+    },
+  );
 
   it('skip deleted keys without sending an empty chunk', async () => {
     await fill(3 * limits.stepKeysMax);

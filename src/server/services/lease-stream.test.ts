@@ -95,3 +95,19 @@ it('a failure ends the stream after the earlier responses, and begins no more re
     ['1: 10', errors.timeout],
   ]);
 });
+
+it.each([
+  ['ends after its renewals in flight if its backlog would take half of the TTL', 30, 1000, true],
+  ['works off a short backlog', 8, 1000, false],
+  ['works off a long backlog of quick renewals', 30, 100, false],
+])('a stream %s', async (_, count, renewalMs, isOverloaded) => {
+  const { time, begun, sent, ask, end } = open(2);
+  const ids = Array.from({ length: count }, (_, i) => i);
+  ask(...ids);
+  for (let i = 0; i < begun.length; i++) {
+    if (i % 2 === 0) time.nowMs += renewalMs;
+    await end(i, 10);
+  }
+  const responses = (isOverloaded ? [0, 1, 2, 3] : ids).map((id) => `${id}: 10`);
+  expect(sent).toEqual(isOverloaded ? [...responses, errors.tooManyRequests] : responses);
+});

@@ -1,5 +1,5 @@
 // Calls that stay open or wait for memory: they lose nothing, and outlive no permission.
-import { beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import {
   PERMITTED,
   type User,
@@ -10,6 +10,7 @@ import {
 import { type Services, startServices } from '../../../test/support/services.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import { finish, type Steps } from '../../base/steps.ts';
 import { op } from '../../client/kv/txn.ts';
 import type { Rpc } from '../../client/raw.ts';
 import { streamMethods } from '../../client/rpc.ts';
@@ -17,6 +18,7 @@ import { eventOf, eventRevision } from '../../client/watch/events.ts';
 import { Type } from '../../codec/gen/authpb.ts';
 import { SortOrder, SortTarget } from '../../codec/gen/etcdserverpb.ts';
 import { keyOf } from '../../codec/key-value.ts';
+import type { History } from '../../mvcc/history.ts';
 
 const VALUE = 'x'.repeat(2000);
 const DENIED = {
@@ -35,6 +37,9 @@ beforeEach(async () => {
   ({ root, user } = await withUsers(services));
   await root.put({ key: 'k', value: VALUE });
 });
+
+const LIMITS = { ...limits };
+afterEach(() => void Object.assign(limits, LIMITS));
 
 const revoke = () => root.roleRevokePermission({ role: 'r', ...PERMITTED });
 const revisionsOf = (sent: { events: readonly Uint8Array[] }[]) =>
@@ -178,6 +183,116 @@ describe('while the response memory budget is exhausted,', () => {
     expect(revisionsOf(stream.sent)).toEqual([3, 4, 5, 6, 7, 8]);
     expect(Math.max(...stream.bytes)).toBeLessThan(limits.smallResponseBytesMax);
   });
+});
+
+it('the watches of a stream that waits for memory all resume, even if one of them ends', async () => {
+  const stream = await user.watch({ key: 'k', watchId: 1 });
+  for (const watchId of [2, 3, 4])
+    stream.request(watchRequest('createRequest', { key: 'k', watchId }));
+  for (const [revision, cancelled, others] of [
+    [3, 1, [2, 3, 4]],
+    [4, 3, [2, 4]],
+  ] as const) {
+    const free = user.fillMemory();
+    await root.put({ key: 'k', value: VALUE });
+    // The first watch has its turn by the time that it is cancelled.
+    const freed = free();
+    await Promise.resolve();
+    stream.request(watchRequest('cancelRequest', { watchId: cancelled }));
+    stream.take();
+    await freed;
+    const seen = stream.take().map((response) => [response.watchId, ...revisionsOf([response])]);
+    expect(seen).toEqual(others.map((id) => [id, revision]));
+    expect(services.served.responses.bytes).toBe(0);
+  }
+});
+
+describe('a call that takes several steps', () => {
+  const KEYS = ['k', 'k1', 'k2', 'k3', 'k4', 'k5', 'k6'];
+
+  beforeEach(async () => {
+    await root.txn({ success: KEYS.map((key) => op.put(key, VALUE).request) });
+    Object.assign(limits, { stepKeysMax: 2 });
+  });
+
+  /** Whether a compaction of everything so far finishes, which a forgotten hold would prevent. */
+  async function compacts(): Promise<boolean> {
+    const { header } = await root.put({ key: 'z' });
+    await root.compact({ revision: header?.revision ?? 0 });
+    await services.clock.advance(1000);
+    return !services.store.compactionPending;
+  }
+
+  describe.each<[string, () => Promise<readonly Uint8Array[] | undefined>]>([
+    ['a list', async () => (await user.rpc.range(PERMITTED)).kvs],
+    [
+      'a read-only transaction',
+      async () => {
+        const success = [op.range({ prefix: 'k' }).request];
+        const response = (await user.rpc.txn({ success })).responses[0]?.response;
+        return response?.case === 'responseRange' ? response.value.kvs : undefined;
+      },
+    ],
+    [
+      'a deletion with prev_kv',
+      async () => (await user.rpc.deleteRange({ ...PERMITTED, prevKv: true })).prevKvs,
+    ],
+    [
+      'a range stream',
+      async () => {
+        const stream = await user.open(streamMethods.rangeStream, PERMITTED);
+        while (stream.ended === undefined) await services.clock.settle();
+        if (stream.ended !== null) throw stream.ended;
+        return stream.sent.flatMap(({ rangeResponse }) => rangeResponse?.kvs ?? []);
+      },
+    ],
+  ])('as %s', (_, read) => {
+    it('returns each key once if it is refused memory after its first step', async () => {
+      const reserve = vi.spyOn(user.caller.account, 'reserve');
+      reserve.mockReturnValueOnce(true).mockReturnValueOnce(false);
+      expect((await read())?.map(keyOf)).toEqual(KEYS);
+      expect([reserve.mock.calls.length > 2, await compacts()]).toEqual([true, true]);
+    });
+
+    it('has no effect and holds no history if it is cancelled after its first step', async () => {
+      services.yields.between = () => user.caller.cancel();
+      await expect(read()).rejects.toBe(errors.contextCanceled);
+      expect([services.store.revision, await compacts()]).toEqual([3, true]);
+    });
+  });
+
+  /** Deletes the keys, and begins to deliver those events again, as the hub does in a catch-up. */
+  async function beginDelivery() {
+    const watch = vi.spyOn(services.hub, 'watch');
+    const stream = await user.watch({ ...PERMITTED, prevKv: true });
+    await root.deleteRange(PERMITTED);
+    const expected = stream.take().flatMap(({ events }) => events.map(eventOf));
+    const watcher = watch.mock.results[0]?.value;
+    const { events } = (await services.store.eventsBetween(4, 4)) as History;
+    const steps: Steps<boolean> = watcher.sink.deliver(watcher, events, 4);
+    steps.next();
+    return { stream, steps, expected };
+  }
+
+  it('as a watch sends no events if it loses its permission while they are encoded', async () => {
+    const { stream, steps } = await beginDelivery();
+    await revoke();
+    finish(steps);
+    await tick();
+    expect(stream.sent).toMatchObject([DENIED]);
+  });
+
+  it.each(['finished', 'abandoned'])(
+    'as a watch keeps previous values from a compaction until the encoding is %s',
+    async (end) => {
+      const { stream, steps, expected } = await beginDelivery();
+      expect(await compacts()).toBe(false);
+      if (end === 'finished') finish(steps);
+      else steps.return(false);
+      const events = stream.sent.flatMap(({ events }) => events.map(eventOf));
+      expect([events, await compacts()]).toEqual([end === 'finished' ? expected : [], true]);
+    },
+  );
 });
 
 it('writes reserve response memory only once the possible responses of in-flight writes exceed a limit', async () => {
@@ -377,6 +492,12 @@ it('a watch gets every revision even if their previous values do not fit in memo
 it('a watch stream ends if its client keeps sending requests without reading', async () => {
   const stream = await user.watch(PERMITTED);
   const empty = Buffer.of();
+  Object.assign(limits, { watchesPerStreamMax: 10 });
+  // The count starts again once the client has read.
+  stream.bufferedBytes = limits.streamBufferedBytesMax + 1;
+  for (let i = 0; i < 2 * limits.watchesPerStreamMax; i++) stream.input.message(empty);
+  stream.bufferedBytes = 0;
+  stream.input.message(empty);
   stream.bufferedBytes = limits.streamBufferedBytesMax + 1;
   stream.request(watchRequest('progressRequest'));
   for (let i = 1; i < 2 * limits.watchesPerStreamMax; i++) stream.input.message(empty);

@@ -122,6 +122,18 @@ describe('the watch pacer', () => {
     expect([releasedBefore, released()]).toEqual([limits.watchTurnMs, 100]);
   });
 
+  it('sends delayed responses in every later overload, even after it had to yield', async () => {
+    for (const msPerLook of [1, 0]) {
+      const { released } = holding(100);
+      expect(released()).toBe(0);
+      clock.stall(HOLD_MS_MAX);
+      clock.msPerLook = msPerLook;
+      await clock.advance(0);
+      clock.msPerLook = 0;
+      expect([released(), clock.timerCount]).toEqual([100, 0]);
+    }
+  });
+
   it('merges events into one response only up to a size limit, and sends a larger batch separately', async () => {
     useUpBudget();
     const { sent, add } = newWatch();

@@ -436,6 +436,20 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 13, events: ['+a=live@13'] }]);
   });
 
+  it('gets the events of all its watches, and progress, after each time that it was full', async () => {
+    create('a');
+    create('a');
+    taken();
+    for (const revision of [2, 3, 4]) {
+      stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
+      await put('a');
+      const events = [`+a=v@${revision}`];
+      expect(await drained()).toEqual([0, 1].map((watchId) => ({ watchId, revision, events })));
+      askProgress();
+      expect(taken()).toEqual([{ watchId: -1, revision }]);
+    }
+  });
+
   /** Writes three revisions behind a full buffer, and compacts them. */
   async function compactUndelivered(): Promise<void> {
     create('a', { prevKv: true });
@@ -678,6 +692,60 @@ describe('fragments of a watch response', () => {
       expect(stream.output.take()).toHaveLength(count);
     }
   });
+});
+
+it.each([
+  ['in one step', {}],
+  ['in a few steps', { stepKeysMax: 15 }],
+  ['in too many steps for a live watcher', { stepKeysMax: 1 }],
+  ['in steps of a few bytes, with shared values', { stepBytesMax: 300, sharedPieceBytesMin: 30 }],
+  ['after they were too many to deliver', { watchEventsAtOnceMax: 5, stepKeysMax: 7 }],
+  ['after they were too many to keep', { txnEventsMax: 5, stepKeysMax: 7, stepEventsMax: 4 }],
+])('every kind of watch gets the same events if they are encoded %s', async (_, sizes) => {
+  const before = { ...limits };
+  onTestFinished(() => void Object.assign(limits, before));
+  const keys = Array.from({ length: 40 }, (_, i) => `k${(i * 7) % 40}`);
+  const value = (key: string) => key.repeat(Number(key.slice(1)) % 9);
+  const kinds = [{ prevKv: true }, {}, { prevKv: true, fragment: true }, { fragment: true }, {}];
+  for (const kind of kinds) create('k', { rangeEnd: k('l'), ...kind });
+  create('k', { rangeEnd: k('l'), filters: [FilterType.NOPUT] });
+  taken();
+  const { maxRequestBytes } = services.member.options.config;
+  const success = keys.map(
+    (key) => ({ request: { case: 'requestPut', value: putRequest(key, value(key)) } }) as const,
+  );
+  await services.run(services.kv.txn({ compare: [], success, failure: [] }));
+  Object.assign(limits, sizes, { grpcOverheadBytes: 300 - maxRequestBytes });
+  await services.run(services.replica.propose('txn', { compare: [], success, failure: [] }));
+  await services.clock.settle();
+  await remove('k', k('l'));
+  await services.clock.settle();
+  await put('k');
+  await compact(5);
+  await services.clock.advance(1000);
+  askProgress();
+
+  const responses = stream.output.take();
+  expect(responses.pop()).toMatchObject({ watchId: -1, header: { revision: 5 } });
+  const expected = (prevKv: boolean) => {
+    const previous = (key: string, at: number) => (prevKv ? `(${key}=${value(key)}@${at})` : '');
+    return [
+      ...keys.map((key) => `+${key}=${value(key)}@2`),
+      ...keys.map((key) => `+${key}=${value(key)}@3${previous(key, 2)}`),
+      ...keys.toSorted().map((key) => `-${key}@4${previous(key, 3)}`),
+      '+k=v@5',
+    ];
+  };
+  const of = (id: number) => responses.filter(({ watchId }) => watchId === id);
+  const texts = (id: number) => of(id).flatMap(({ events }) => events.map(eventText));
+  for (const [id, kind] of kinds.entries()) {
+    expect(texts(id)).toEqual(expected('prevKv' in kind));
+    const ends = of(id).filter(({ fragment }) => !fragment);
+    expect(ends.map(({ header }) => header?.revision)).toEqual([2, 3, 4, 5]);
+    expect(of(id).length > ends.length).toBe('fragment' in kind);
+  }
+  expect(texts(5)).toEqual(expected(false).filter((text) => text.startsWith('-')));
+  expect(services.store.compactionPending).toBe(false);
 });
 
 it('watches on large keys are refused once they exceed the memory budget, until other watches end', () => {
