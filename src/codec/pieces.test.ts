@@ -1,8 +1,14 @@
 // A message in pieces has the same bytes and the same JSON as one in a single buffer.
 import { expect, it } from 'vitest';
 import { contiguous, partsOf } from '../base/message.ts';
-import { keyFromText, NO_LEASE } from '../base/types.ts';
-import { decodeTxnResponse, encodeTxnResponse, type TxnResponse } from './gen/etcdserverpb.ts';
+import { type Key, keyFromText, type LeaseId, NO_LEASE } from '../base/types.ts';
+import {
+  decodeLeaseTimeToLiveResponse,
+  decodeTxnResponse,
+  encodeLeaseTimeToLiveResponse,
+  encodeTxnResponse,
+  type TxnResponse,
+} from './gen/etcdserverpb.ts';
 import { jsonChunks, jsonFromWire } from './json.ts';
 import { encodeFields } from './key-value.ts';
 import { decode, encodeInPieces } from './wire.ts';
@@ -75,3 +81,16 @@ it.each(Array.from({ length: 25 }, (_, i) => i + 1))(
     }
   },
 );
+
+it('a long list of binary keys round-trips, and leaves nothing in the next message', () => {
+  const long = Array.from(
+    { length: 300 },
+    (_, i) => `${i}`.padEnd(i % 2 ? 5000 : 9, '\xe4') as Key,
+  );
+  for (const keys of [long, long.slice(0, 1)]) {
+    const response = { header: null, id: 1n as LeaseId, ttl: 2, grantedTtl: 3, keys };
+    const message = encodeInPieces(encodeLeaseTimeToLiveResponse, response);
+    const decoded = decode(decodeLeaseTimeToLiveResponse, contiguous(message));
+    expect(decoded.keys.join() === keys.join()).toBe(true);
+  }
+});

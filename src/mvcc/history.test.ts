@@ -1,11 +1,12 @@
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { finish } from '../base/steps.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
-import { deleteEvent, type Event } from './event.ts';
+import { deleteEvent, type Event, eventBytes } from './event.ts';
 import { EventsByKey } from './history.ts';
+import { HistoryCache } from './history-cache.ts';
 import { FROM_KEY } from './key-range.ts';
 import { KvStore } from './store.ts';
 
@@ -163,4 +164,53 @@ it('EventsByKey reads each event only a few times when it returns small batches'
   }
   expect(found).toEqual(all.filter(({ key }) => key.startsWith('1/')));
   expect(looks).toBeLessThan(10 * all.length);
+});
+
+it.each([
+  ['in key order', (i: number) => i],
+  ['in key order but for the last', (i: number) => (i + 1) % 40],
+  ['in key order within each step', (i: number) => i % 4],
+  ['scattered', (i: number) => (i * 7) % 30],
+])('EventsByKey finds the events of any range in steps if they are %s', (_, keyAt) => {
+  const { stepEventsMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { stepEventsMax }));
+  Object.assign(limits, { stepEventsMax: 4 });
+  const all = Array.from({ length: 40 }, (_, i) => deleteEvent(k(`${10 + keyAt(i)}`), i >> 2));
+  const byKey = new EventsByKey({ events: all, next: 10 });
+  // An abandoned lookup must leave nothing half done for the next one.
+  byKey.within({ from: '', to: '' }, 0).next();
+  for (const [from, to] of [
+    ['10', '11'],
+    ['12', '15'],
+    ['12', '30'],
+    ['20', ''],
+  ] as const) {
+    for (const start of [0, 3]) {
+      byKey.within({ from, to }, start).next();
+      const { events, next } = finish(byKey.within({ from, to }, start));
+      const isWanted = ({ key, revision }: Event) =>
+        revision >= start && key >= from && key < (to || '99');
+      expect([events.map((event) => all.indexOf(event)), next]).toEqual([
+        all.flatMap((event, i) => (isWanted(event) ? [i] : [])),
+        10,
+      ]);
+    }
+  }
+});
+
+it('a full history cache evicts the least recently used read, and still serves one that is too large', () => {
+  const { watchHistoryBytesMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { watchHistoryBytesMax }));
+  Object.assign(limits, { watchHistoryBytesMax: 3 * eventBytes(deleteEvent(k('a'), 1)) });
+  const cache = new HistoryCache();
+  const add = (from: number, length: number) => {
+    const events = Array.from({ length }, (_, i) => deleteEvent(k('a'), from + i));
+    const read = cache.add(from, { events, next: from + length });
+    expect(finish(read.within({ from: '', to: '' }, from)).events).toEqual(events);
+  };
+  for (const from of [1, 2, 3]) add(from, 1);
+  cache.find(1);
+  add(4, 1);
+  add(5, 4);
+  expect([1, 2, 3, 4, 5].filter((from) => cache.find(from) !== null)).toEqual([1, 3, 4]);
 });

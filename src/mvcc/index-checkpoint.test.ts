@@ -279,17 +279,44 @@ describe('with one index leaf per checkpoint chunk,', () => {
     expect([store.isCheckpointDue, await isUsed(rows)]).toEqual([false, true]);
   });
 
-  it('a checkpoint stays usable if leaves are merged while it is being written', async () => {
-    const { rows, store, put, flush } = await started();
-    while (store.isCheckpointDue) flush();
+  it.each(['1120', '2000'])(
+    'a checkpoint stays usable if leaves up to key %s are merged while it is being written',
+    async (end) => {
+      const { rows, store, put, flush } = await started();
+      while (store.isCheckpointDue) flush();
+      const txn = store.write();
+      finish(txn.deleteRange('1010' as Key, end as Key, () => {}));
+      txn.end();
+      put(0, 1);
+      store.compact(store.revision);
+      flush();
+      await store.runCompaction(noPause, never);
+      while (store.isCheckpointDue) flush();
+      expect(await isUsed(rows)).toBe(true);
+    },
+  );
+});
+
+it('chunks of several leaves stay right as runs of keys come and go between flushes', async () => {
+  const random = seededRandom(1);
+  const rows = new MemoryRows();
+  const store = await KvStore.open(rows, { checkpointSizes: { rowsMin: 1, chunkBytes: 6000 } });
+  const change = (from: number, count: number, isPut: boolean): void => {
     const txn = store.write();
-    finish(txn.deleteRange('1010' as Key, '1120' as Key, () => {}));
+    for (let i = from; i < from + count; i++) {
+      if (isPut) txn.put(`${1000 + i}` as Key, Buffer.of(), NO_LEASE);
+      else txn.delete(`${1000 + i}` as Key);
+    }
     txn.end();
-    put(0, 1);
+  };
+  change(0, 600, true);
+  for (let round = 0; round < 4; round++) {
+    change(random.below(600), random.below(100), round % 3 === 2);
+    change(0, 1, true);
     store.compact(store.revision);
-    flush();
+    if (round % 2 === 1) keep(rows, store.checkpointRows());
     await store.runCompaction(noPause, never);
-    while (store.isCheckpointDue) flush();
+    while (store.isCheckpointDue) keep(rows, store.checkpointRows());
     expect(await isUsed(rows)).toBe(true);
-  });
+  }
 });

@@ -1,9 +1,9 @@
-import { beforeEach, describe, expect, it, vi } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { must } from '../base/assert.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { finish } from '../base/steps.ts';
+import { finish, sorted } from '../base/steps.ts';
 import { type Key, keyFromText, type LeaseId, NO_LEASE } from '../base/types.ts';
 import { SortOrder, SortTarget } from '../codec/gen/etcdserverpb.ts';
 import { decodeKeyValue, type EncodedKeyValue, keyOf } from '../codec/key-value.ts';
@@ -420,6 +420,39 @@ describe('an incremental range read', () => {
     expect(result).toEqual(expected);
   });
 
+  it('has the result of a read in one step with any options, in spite of writes', () => {
+    const name = (i: number) => `k${(i * 37) % 131}`;
+    for (let i = 0; i < 200; i++) put(name(i), `${i % 7}`, i % 3 === 0 ? LEASE : NO_LEASE);
+    for (let i = 0; i < 20; i++) remove(name(3 * i));
+    const variants = [
+      {},
+      { limit: 9 },
+      { limit: 9, revision: 150 },
+      { keysOnly: true, minModRevision: 90, limit: 40 },
+      { countOnly: true, revision: 150 },
+    ];
+    const text = (result: unknown) => {
+      const { kvs, ...rest } = result as RangeResult;
+      return { ...rest, kvs: Buffer.concat(kvs).toString('latin1') };
+    };
+    let writes = 0;
+    for (const sortTarget of Object.values(SortTarget)) {
+      for (const sortOrder of Object.values(SortOrder)) {
+        for (const variant of variants) {
+          const options = { ...readOptions(k('k'), FROM_KEY), sortTarget, sortOrder, ...variant };
+          const expected = store.range(options);
+          let steps = 0;
+          const found = drain(store.rangeSteps(options, store.revision, undefined, 8), () => {
+            if (steps++ > 1) return;
+            put(name(++writes), `${writes % 7}`);
+            if (writes % 9 === 0) remove(name(5 * writes));
+          });
+          expect(text(found), JSON.stringify(options)).toEqual(text(expected));
+        }
+      }
+    }
+  });
+
   it('succeeds despite a compaction past its revision if hold() has pinned that revision', async () => {
     for (let i = 0; i < 20; i++) put(`k${i}`);
     const options = readOptions(k('k'), FROM_KEY);
@@ -641,4 +674,32 @@ it('the store marks large ranges and key size scans as bulk reads for the row ca
     read();
     expect(getExisting).toHaveBeenLastCalledWith(expect.any(String), isBulk);
   }
+});
+
+it.each([Number.POSITIVE_INFINITY, 3000, 5])(
+  'a sort of several runs is stable, and returns up to %d items',
+  (max) => {
+    const items = Array.from({ length: 5 * 2048 - 9 }, (_, i) => i);
+    const compare = (a: number, b: number) => ((a * 7919) % 1009) - ((b * 7919) % 1009);
+    const expected = items.toSorted(compare).slice(0, max);
+    expect(finish(sorted(items, compare, max)).join()).toBe(expected.join());
+  },
+);
+
+it('a deletion in steps reports each live key once, and leaves the right counts', () => {
+  const { stepKeysMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { stepKeysMax }));
+  Object.assign(limits, { stepKeysMax: 30 });
+  const keys = Array.from({ length: 300 }, (_, i) => `k${100 + i}`);
+  for (const key of keys) put(key, key);
+  expect([remove('k150', k('k220')), remove('k370', k('k390'))]).toEqual([70, 20]);
+  const txn = store.write();
+  const seen: string[] = [];
+  const visit = ({ prev }: DeletedKey) => seen.push(valueOf1(must(prev, 'a pair')));
+  const count = finish(txn.deleteRange(k('k110'), k('k390'), visit));
+  const expected = [...keys.slice(10, 50), ...keys.slice(120, 270)];
+  expect([count, seen, txn.end().events.map(({ key }) => key)]).toEqual([190, expected, expected]);
+  put('k200');
+  const counts = ['k100', 'k200', 'k300'].map((key) => range(key, FROM_KEY, { countOnly: true }));
+  expect([counts.map(({ count }) => count), store.keyCount]).toEqual([[21, 11, 10], 21]);
 });

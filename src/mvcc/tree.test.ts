@@ -114,6 +114,8 @@ it('the key tree preserves revision histories of any length through splits, copi
   expect([contentOf(copy), contentOf(Tree.of(unpacked))]).toEqual([before, before]);
   for (const { key } of model.splice(0, 50)) tree.delete(key);
   expect(contentOf(tree)).toEqual(model.map(fieldsOf));
+  for (const one of model.flatMap(both)) compactEntry(one, 99);
+  expect(contentOf(tree)).toEqual(model.map(fieldsOf));
 });
 
 it('the key tree frees the memory of deleted keys and compacted histories', () => {

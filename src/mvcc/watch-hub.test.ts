@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { Gate, GatedRows, settle } from '../../test/support/gate.ts';
 import { limits } from '../base/limits.ts';
-import { finish } from '../base/steps.ts';
+import { finish, type Steps } from '../base/steps.ts';
 import { type Key, keyFromText, NO_LEASE } from '../base/types.ts';
 import type { Event } from './event.ts';
 import { FROM_KEY } from './key-range.ts';
@@ -597,4 +597,41 @@ it('a watcher whose cached history was dropped rereads it in batches that start 
   await breath.openUntilQuiet();
   expect(sink.seen).toHaveLength(12);
   expect(read.mock.calls.map(([, , count]) => count)).toEqual([2, 4, 8]);
+});
+
+describe('a delivery of many steps', () => {
+  /** Watches `a`, and runs `meanwhile` in the first delivery of the catch-up that a write causes. */
+  async function catchUp(meanwhile: () => void): Promise<void> {
+    const during = vi.fn().mockReturnValueOnce(null).mockImplementationOnce(meanwhile);
+    hub.watch(k('a'), NONE, 0, {
+      *deliver(watcher, events, revision): Steps<boolean> {
+        during();
+        for (let step = 0; step < 40; step++) yield;
+        return sink.deliver(watcher, events, revision);
+      },
+      compacted: (watcher, revision) => sink.compacted(watcher, revision),
+      failed: (watcher, error) => sink.failed(watcher, error),
+    });
+    write('+a');
+    await breath.openUntilQuiet();
+  }
+
+  it('fails its watcher if it throws', async () => {
+    const broken = new Error('broken');
+    await catchUp(() => {
+      throw broken;
+    });
+    expect([errors, sink.seen, hub.watcherCount]).toEqual([[broken], [], 0]);
+  });
+
+  it('starts over if a snapshot replaces the store', async () => {
+    const next = await KvStore.open(new GatedRows());
+    for (const key of ['a', 'a']) {
+      const txn = next.write();
+      txn.put(k(key), Buffer.from('v'), NO_LEASE);
+      txn.end();
+    }
+    await catchUp(() => hub.follow(next));
+    expect([sink.seen, sink.headers, hub.laggingCount]).toEqual([['+a@2', '+a@3'], [3], 0]);
+  });
 });

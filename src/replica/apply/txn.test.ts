@@ -1,18 +1,25 @@
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { MemoryRows } from '../../../test/support/memory-rows.ts';
 import { putRequest } from '../../../test/support/put-request.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { finish } from '../../base/steps.ts';
-import { keyFromText, type LeaseId, NO_LEASE } from '../../base/types.ts';
-import type { RangeRequest, RequestOp, TxnRequest } from '../../codec/gen/etcdserverpb.ts';
+import { EMPTY_KEY, keyFromText, type LeaseId, NO_LEASE } from '../../base/types.ts';
+import {
+  type Compare,
+  CompareResult,
+  CompareTarget,
+  type RangeRequest,
+  type RequestOp,
+  type TxnRequest,
+} from '../../codec/gen/etcdserverpb.ts';
 import { leaseOf, valueBytesOf } from '../../codec/key-value.ts';
 import { Lessor } from '../../lease/lessor.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import { KvStore } from '../../mvcc/store.ts';
 import { WatchHub } from '../../mvcc/watch-hub.ts';
-import { applyTxn, type TxnState } from './txn.ts';
+import { applyTxn, deleteKeys, readTxn, type TxnState } from './txn.ts';
 
 const k = keyFromText;
 const LEASE = 7n as LeaseId;
@@ -148,4 +155,49 @@ it('a transaction nested to the maximum depth is applied', () => {
   };
   const deepest = nested(limits.txnDepthMax);
   expect(finish(applyTxn(deepest, state))).toMatchObject({ revision: 2 });
+});
+
+describe('a transaction of several steps', () => {
+  const KEYS = Array.from({ length: 110 }, (_, i) => `k${100 + i}`);
+  const isNew = (key: string, rangeEnd = EMPTY_KEY): Compare => ({
+    key: k(key),
+    rangeEnd,
+    result: CompareResult.EQUAL,
+    target: CompareTarget.VERSION,
+    targetUnion: { case: 'version', value: 1 },
+  });
+
+  beforeEach(() => {
+    const { stepKeysMax } = limits;
+    onTestFinished(() => void Object.assign(limits, { stepKeysMax }));
+    Object.assign(limits, { stepKeysMax: 50 });
+    const outcome = apply(...KEYS.map((key) => put(key, key)));
+    expect(outcome).toMatchObject({ revision: 2, responses: { length: KEYS.length } });
+  });
+
+  it.each([0, 48, 49, 50, 99, 109])('fails if only key %i differs from its compares', (at) => {
+    const outcomes = () =>
+      [KEYS.map((key) => isNew(key)), [isNew('k', FROM_KEY)]].map((compare) =>
+        finish(applyTxn({ compare, success: [], failure: [] }, state)),
+      );
+    expect(outcomes()).toMatchObject([{ succeeded: true }, { succeeded: true }]);
+    apply(put(`k${100 + at}`, 'changed'));
+    expect(outcomes()).toMatchObject([{ succeeded: false }, { succeeded: false }]);
+  });
+
+  it('that only reads sees none of the writes between its steps', () => {
+    const compare = [...KEYS.map((key) => isNew(key)), isNew('k', FROM_KEY)];
+    const request = { compare, success: [range('k209', 0)], failure: [] };
+    const expected = finish(readTxn(request, state));
+    const steps = readTxn(request, state);
+    let step = steps.next();
+    for (; step.done !== true; step = steps.next()) apply(put('k209', 'changed'));
+    expect([step.value, state.store.revision > 4]).toEqual([expected, true]);
+  });
+
+  it('deletes all keys of a lease in one revision, which no step shows early', () => {
+    const visible = () => KEYS.filter((key) => stored(key) !== null).length;
+    expect(Array.from(deleteKeys(KEYS.map(k), state), visible)).toEqual([110, 110]);
+    expect([visible(), state.store.revision]).toEqual([0, 3]);
+  });
 });
