@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import type { RowKey } from '../base/types.ts';
 import { seededRandom } from '../platform/random.ts';
 import { RowCache } from './row-cache.ts';
@@ -106,4 +106,17 @@ describe('RowCache', () => {
     for (let i = 0; i < 50; i++) cache.set(row(`k${i}`), Buffer.alloc(50));
     expect(cache.bytes).toBeLessThan(16 * KIB);
   });
+});
+
+it('RowCache tells apart keys that have the same hash', () => {
+  const cache = new RowCache(400 * KIB);
+  const imul = vi.spyOn(Math, 'imul').mockReturnValue(0);
+  try {
+    for (const key of ['ab', 'a', 'ac', 'bb']) cache.set(row(key), Buffer.from(key));
+    cache.delete(row('a'));
+    const found = ['ab', 'a', 'ac', 'bb', 'abc'].map((key) => text(cache.get(row(key))));
+    expect(found).toEqual(['ab', undefined, 'ac', 'bb', undefined]);
+  } finally {
+    imul.mockRestore();
+  }
 });
