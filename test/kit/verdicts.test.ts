@@ -1,8 +1,11 @@
 /** The options and counts of the kit that decide whether a user's test passes. */
 
 import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import { PassThrough } from 'node:stream';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { FaultSet } from '../../src/base/fault.ts';
 import { limits } from '../../src/base/limits.ts';
 import { encodeLeaseGrantResponse } from '../../src/codec/gen/etcdserverpb.ts';
 import { encode } from '../../src/codec/wire.ts';
@@ -20,13 +23,28 @@ import { startControl } from '../../src/kit/control/server.ts';
 import { withArguments } from '../../src/kit/dev/arguments.ts';
 import { syntaxOf, withCluster } from '../../src/kit/dev/test-cluster.ts';
 import { Journal } from '../../src/kit/embed/calls/journal.ts';
+import { DiskFaults } from '../../src/kit/embed/faults/disk.ts';
 import { Pause } from '../../src/kit/embed/faults/pause.ts';
+import { PeerNetwork } from '../../src/kit/embed/faults/peers.ts';
 import type { FixtureOptions } from '../../src/kit/embed/fixture.ts';
 import { LeaseHolders } from '../../src/kit/embed/leases/holders.ts';
+import { nodeHooks, nodeTest } from '../../src/kit/embed/runners/node-test.ts';
 import { clusterKit, memberKit, type Suite } from '../../src/kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures, TestRun } from '../../src/kit/embed/runners/test-run.ts';
+import { provide, vitestHooks, vitestTest } from '../../src/kit/embed/runners/vitest.ts';
+import { openTime } from '../../src/kit/embed/time/time.ts';
+import { after, systemClock } from '../../src/platform/clock.ts';
+import { FaultProxy } from '../../src/platform/fault-proxy.ts';
 import { controlCaller } from '../support/control.ts';
 import { gatewayPut, post } from '../support/post.ts';
+
+const native = vi.hoisted(() => ({
+  test: vi.fn(),
+  beforeEach: vi.fn(),
+  afterEach: vi.fn(),
+  after: vi.fn(),
+}));
+vi.mock('node:test', () => native);
 
 describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
   /** Begins a test as every runner does. The runner calls `check` after a test has passed. */
@@ -704,4 +722,204 @@ it.runIf(process.platform !== 'win32').each([
   const program = ['sh', '-c', script, 'sh', '--', '--members', '2'];
   const words = ['dist/etcd.js', 'run', '--members', code === 3 ? '3' : '1', '--', ...program];
   expect(spawnSync(process.execPath, words, { timeout: 60_000 }).status).toBe(code);
+});
+
+describe('while real time stands still', () => {
+  function manualTime() {
+    vi.spyOn(systemClock, 'monotonic').mockReturnValue(0);
+    onTestFinished(() => void vi.restoreAllMocks());
+    return openTime('manual');
+  }
+
+  it('advances add up exactly on every clock, also if they overlap', async () => {
+    const time = manualTime();
+    const startMs = time.clock.now();
+    await Promise.all(['1.25s', 7, '1m'].map((duration) => time.advance(duration)));
+    const { clock, clientClock, delayClock, linkClock } = time;
+    const readings = [clock, clientClock, delayClock, linkClock].map((one) => one.monotonic());
+    expect([...readings, clock.now() - startMs]).toEqual(Array(5).fill(61_257));
+    await expect(openTime().advance('1s')).rejects.toThrow('requires manual time');
+  });
+
+  it("advance fires a client's timers when due, and waits for every response in between", async () => {
+    const time = manualTime();
+    const { clientClock, activity } = time;
+    const seen: string[] = [];
+    const call = (name: string) => () => {
+      seen.push(`${name} ${clientClock.monotonic()}`);
+      const respond = activity.expect('m1', name);
+      // The response takes more event loop turns than count as idle.
+      const wait = (turns: number): void => {
+        if (turns > 0) return void setImmediate(wait, turns - 1);
+        seen.push(`response ${clientClock.monotonic()}`);
+        respond();
+      };
+      wait(30);
+    };
+    onTestFinished(clientClock.every(130, call('client')));
+    onTestFinished(after(time.linkClock, 200, call('link')));
+    call('earlier')();
+    await time.advance(260);
+    expect(seen.join()).toBe(
+      'earlier 0,response 0,client 130,response 130,link 200,response 200,client 260,response 260',
+    );
+  });
+
+  it('every sync of a slow disk, and all traffic between members, takes the whole delay', async () => {
+    const time = manualTime();
+    const done: string[] = [];
+    const disk = new DiskFaults(time.delayClock);
+    disk.set({ delay: '3s' });
+    const file = await disk.over({ open: () => ({ sync() {} }) } as never).open('wal', 'create');
+    const nodes = ['m1', 'm2'].map((name) => ({
+      ...{ name, memberId: name, peerUrls: [name], pause: new Pause(), isActive: false },
+      running: { replica: { stopping: new AbortController().signal } },
+    }));
+    const network = new PeerNetwork(nodes as never, time, () => {});
+    for (const delayMs of [2000, 1000])
+      network.faults.add({ covers: () => true, loss: 0, delayMs });
+    const [self, message] = [nodes[0] as never, { to: 'm2' } as never];
+    const inner = { send: () => done.push('message'), sendSnapshot: () => done.push('snapshot') };
+    const peers = network.peers(self, inner as never);
+    const syncs = (async () => {
+      for (const name of ['sync', 'next sync']) await file.sync().then(() => done.push(name));
+    })();
+    peers.send([message]);
+    void peers.sendSnapshot(message, {} as never, new AbortController().signal);
+    const send = async () => done.push('request') as never;
+    void network
+      .requests(self)('m2', send, {} as never)
+      .then(() => done.push('response'));
+    const steps: string[] = [];
+    for (const ms of [2999, 1, 2999, 1]) {
+      await time.advance(ms);
+      steps.push(done.splice(0).sort().join());
+    }
+    expect(steps).toEqual(['', 'message,request,snapshot,sync', '', 'next sync,response']);
+    await syncs;
+  });
+});
+
+it("a link's delays add up, and hold the traffic in each direction", async () => {
+  let nowMs = 500;
+  const clock = {
+    monotonic: () => nowMs,
+    every(ms: number, fn: () => void) {
+      const timer = setImmediate(() => {
+        nowMs += ms;
+        fn();
+      });
+      return () => clearImmediate(timer);
+    },
+  };
+  const server = createServer((socket) => socket.once('data', () => socket.write(`${nowMs}`)));
+  const proxy = new FaultProxy(clock as never);
+  onTestFinished(() => proxy.close().then(() => void server.close()));
+  server.on('connection', (socket) => socket.on('error', () => {}));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const url = await proxy.forward(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  for (const delay of ['3s', 2000]) proxy.delay(delay);
+  const socket = connect(Number(new URL(url).port), '127.0.0.1');
+  onTestFinished(() => void socket.destroy());
+  socket.write('?');
+  const [arrivedMs] = await once(socket, 'data');
+  expect([Number(arrivedMs), nowMs]).toEqual([5500, 10_500]);
+});
+
+it("a cluster passes on every part of a fault, and reads a key's whole history", async () => {
+  await using cluster = await startCluster(1, { time: 'manual', seed: { a: '1' } });
+  await cluster.client.put('ab', '');
+  await cluster.client.delete('a');
+  await cluster.client.put('a', '2');
+  for (const server of [cluster, cluster.member('m1')]) {
+    const events = await server.history('a');
+    expect(events.map(({ type, modRevision }) => `${type} ${modRevision}`).join()).toBe(
+      'put 2,delete 4,put 5',
+    );
+    expect(await server.diff(2, 3)).toEqual({ ab: { from: null, to: '' } });
+  }
+  const link = await cluster.link();
+  const add = vi.spyOn(FaultSet.prototype, 'add');
+  onTestFinished(() => add.mockRestore());
+  link.delay('1.5s');
+  cluster.disturb('m1', 'm1', { delay: '2m' });
+  cluster.disturbDisk('m1', { delay: 70, error: 'EIO' });
+  expect(add.mock.calls.flat()).toMatchObject([
+    { delayMs: 1500 },
+    { delayMs: 120_000 },
+    { delayMs: 70, error: 'EIO' },
+  ]);
+  cluster.heal();
+});
+
+describe('with a fault that was never hit', () => {
+  const unhit = (): never => {
+    throw new Error('never hit');
+  };
+  const starter = () =>
+    vi.fn(async (_options: object) => ({
+      etcd: { close() {} },
+      logs: () => '',
+      checkFaults: unhit,
+    }));
+  const suite = { begin() {}, check: async () => unhit(), close: async () => {} } as never;
+
+  it("Vitest's test fails, and gets the options of its file, its suite and itself", async () => {
+    // Like Vitest, this merges the metadata of a suite and its test.
+    const meta = {};
+    const declare = (_name: string, options: { meta: object }) => Object.assign(meta, options.meta);
+    const base = { override() {}, extend: () => Object.assign(declare, { describe: declare }) };
+    const test = vitestTest<object, FixtureOptions>(base as never, vi.fn(), {}, vi.fn());
+    test.describe('suite', { behaveAs: '3.7', unhitFaults: 'warn' } as never, () => {});
+    test('test', { unhitFaults: 'fail' }, () => {});
+    const start = starter();
+    const context = { onTestFailed() {}, task: { meta, result: { state: 'pass' } } };
+    const defaults = { time: 'manual', behaveAs: 'etcd-node' };
+    await expect(
+      provide(start as never, defaults, context as never, async () => {}),
+    ).rejects.toThrow('never hit');
+    expect(start.mock.calls).toEqual([[{ time: 'manual', behaveAs: '3.7', unhitFaults: 'fail' }]]);
+  });
+
+  it("the last hook of Vitest's useEtcd fails", async () => {
+    const [beforeEach, onFinished] = [vi.fn(), vi.fn()];
+    vitestHooks(beforeEach)(suite);
+    const task = { result: { state: 'pass' } };
+    await beforeEach.mock.lastCall?.[0]({ task, onTestFinished: onFinished });
+    await expect(onFinished.mock.lastCall?.[0]()).rejects.toThrow('never hit');
+  });
+
+  it('the last hook of useEtcd for node:test fails, in the second test too', async () => {
+    nodeHooks(suite);
+    for (const name of ['first', 'second']) {
+      const context = { name, signal: { aborted: false }, after: vi.fn() };
+      for (const hook of [native.beforeEach, native.afterEach])
+        await hook.mock.lastCall?.[0](context);
+      await expect(context.after.mock.lastCall?.[0]()).rejects.toThrow('never hit');
+      context.signal.aborted = true;
+    }
+  });
+
+  it('the test of node:test fails, after all its hooks, and keeps its options', async () => {
+    vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    onTestFinished(() => void vi.restoreAllMocks());
+    const start = starter();
+    const test = nodeTest<unknown, FixtureOptions>(start as never);
+    const context = { signal: new AbortController().signal, after() {} };
+    const done: string[] = [];
+    for (const name of ['first', 'second']) {
+      test.beforeEach(() => done.push(name));
+      native.beforeEach.mock.lastCall?.[0](context);
+    }
+    test.afterEach(() => Promise.reject(new Error('the hook failed')));
+    test('test', { plan: 2, behaveAs: '3.7' }, () => done.push('body'), 50);
+    const [, options, run] = native.test.mock.lastCall ?? [];
+    await expect(run(context)).rejects.toThrow('never hit');
+    await expect(native.afterEach.mock.lastCall?.[0](context)).rejects.toThrow('the hook failed');
+    expect([options, start.mock.lastCall, done.join()]).toEqual([
+      { plan: 2, timeout: 50 },
+      [{ behaveAs: '3.7' }],
+      'first,second,body',
+    ]);
+  });
 });
