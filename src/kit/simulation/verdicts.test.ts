@@ -329,6 +329,10 @@ it.each<[string, () => unknown]>([
   ['new Date()', () => new Date()],
   ['Math.random()', () => Math.random()],
   ['performance.now()', () => performance.now()],
+  ['process.hrtime()', () => process.hrtime()],
+  ['process.hrtime.bigint()', () => process.hrtime.bigint()],
+  ['process.uptime()', () => process.uptime()],
+  ['AbortSignal.timeout()', () => AbortSignal.timeout(1)],
   ['crypto.randomUUID()', () => crypto.randomUUID()],
   ['crypto.getRandomValues()', () => crypto.getRandomValues(new Uint8Array(1))],
   ['fetch()', () => fetch('data:,').catch(() => {})],
@@ -591,4 +595,72 @@ it('a schedule does not replace the random faults', async () => {
   };
   const result = await simulate({ ...QUIET, seed: 1, duration: '15s', faults, workers: [worker] });
   expect(result.faults.compaction).toBeGreaterThan(0);
+});
+
+it.each([1, 3])('a signal that is aborted in run %d of 3 rejects the simulation', async (last) => {
+  const controller = new AbortController();
+  const { signal } = controller;
+  let runs = 0;
+  const check = () => void (++runs === last && controller.abort('stopped'));
+  // The first seed runs twice.
+  const options = { ...QUIET, seed: 1, seeds: 2, signal, workers: [put], check };
+  await expect(simulate(options)).rejects.toBe('stopped');
+  expect(runs).toBe(last);
+});
+
+describe('a fault of 7 s at m2, in a cluster whose leader is m3', () => {
+  function inject(variant: string) {
+    const cluster = new SimulatedCluster({
+      ...{ seed: 1, random: seededRandom(1), initialMembers: 3, machines: 3, settings: {} },
+      ...{ flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false },
+    });
+    const { machines, network, timeline } = cluster;
+    const effects = new Set<string>();
+    for (const machine of machines) {
+      const note = (what: string) => () => void effects.add(`${machine.name} ${what}`);
+      const proc = {
+        pause: note('paused'),
+        resume: () => effects.delete(`${machine.name} paused`),
+      };
+      const running = { replica: { isLeader: machine.name === 'm3' } };
+      Object.defineProperties(machine, { proc: { value: proc }, running: { value: running } });
+      Object.assign(machine, {
+        ...{ kill: note('killed'), losePower: note('without power'), stop: note('stopped') },
+        interruptAfter: (_operations: number, how: string) => note(`awaits ${how}`)(),
+      });
+      machine.disk.failNextSync = note('fails a sync');
+    }
+    new MemberFaults(cluster, seededRandom(1), 7000).inject(variant, machines[1] as never);
+    return (ms: number): string => {
+      while (timeline.runNext(ms));
+      const lasting = machines.flatMap(({ name, number, disk }) => [
+        disk.latencyMs >= 20 ? `${name} slow` : [],
+        disk.failsOneIn > 0 ? `${name} failing` : [],
+        number !== 1 && network.link(1, number).isCut ? `${name} cut from m1` : [],
+      ]);
+      return [...effects, ...lasting.flat()].join(', ');
+    };
+  }
+  const all = (what: string) => `m1 ${what}, m2 ${what}, m3 ${what}`;
+
+  it.each([
+    ['kill', 'm2 killed'],
+    ['power loss', 'm2 without power'],
+    ['stop', 'm2 stopped'],
+    ['kill during disk I/O', 'm2 awaits kill'],
+    ['power loss during disk I/O', 'm2 awaits power loss'],
+    ['kill, then power loss', `${all('awaits kill')}, ${all('without power')}`],
+    ['failed fsync', 'm2 fails a sync, m2 without power'],
+  ])('of the variant %s has the effect: %s', (variant, effect) => {
+    expect(inject(variant)(6990)).toBe(effect);
+  });
+
+  it.each([
+    ['pause of all members', all('paused')],
+    ['leader cut off', 'm3 cut from m1'],
+    ['slow disk', 'm2 slow'],
+    ['disk errors', 'm2 failing'],
+  ])('of the variant %s lasts to its end: %s', (variant, effect) => {
+    expect([0, 6990, 7010].map(inject(variant))).toEqual([effect, effect, '']);
+  });
 });
