@@ -1,6 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import type { Lab } from '../../cluster/lab.ts';
 import { recurringErrors, renewsLeaderKey, watchEvidence } from './evidence.ts';
+import { MB, walBytesOf, watchMissingWal, writeWalBefore, writeWalDuring } from './wal.ts';
 
 /** The nodes' logs, and the lines that pg2 adds during each of the next waits. */
 const fake = vi.hoisted(() => ({ logs: {} as Record<string, string[]>, next: [] as string[][] }));
@@ -16,12 +17,26 @@ vi.mock('../../cluster/lab.ts', async (original) => {
   const sleep = async () => void fake.logs['pg2']?.push(...(fake.next.shift() ?? []));
   const poll = (_lab: Lab, _print: unknown, _what: string, obstacle: () => unknown) =>
     sleep().then(obstacle);
-  return { ...(await original<object>()), sleep, poll };
+  return { ...(await original<object>()), sleep, poll, until: poll };
 });
 vi.mock('../../cluster/nodes.ts', async (original) => ({
   ...(await original<object>()),
   leaderOf: () => 'pg1',
   timingOf: () => ({ loopMs: 1000 }),
+}));
+vi.mock('../../config/directory.ts', async (original) => ({
+  ...(await original<object>()),
+  loginOf: (lab: Lab) => lab.probes,
+}));
+vi.mock('../../observe/sql.ts', async (original) => ({
+  ...(await original<object>()),
+  Connection: class {
+    readonly query: (text: string) => unknown;
+    constructor(probes: Lab['probes']) {
+      this.query = (text) => probes.query('pg1', text);
+    }
+    close() {}
+  },
 }));
 
 function labWith(earlier: string[], next: string[][] = [], archiveFailures: object[] = []): Lab {
@@ -68,3 +83,30 @@ it.each([
     expect(warnings.map(({ id }) => id)).toEqual(ids);
   },
 );
+
+it.each([
+  'pg_rewind: error: could not find previous WAL record',
+  'ERROR: requested WAL segment 0000000A has already been removed',
+])('any node can show that WAL is missing: %s', (line) => {
+  const missingWal = watchMissingWal(labWith([line]));
+  expect(missingWal()).toBeUndefined();
+  fake.logs['pg3']?.push('first', line, 'last');
+  expect(line).toContain(missingWal());
+});
+
+// `c` is a checkpoint, and `s` a switch of segments. The first switch only ends the current one.
+it.each([
+  ['before', writeWalBefore, 'cssss'],
+  ['during', writeWalDuring, 'ssssc'],
+])('1GB of WAL %s a failure takes three whole segments of 500 MB', async (_, write, expected) => {
+  let done = '';
+  const query = async (_node: string, text: string) => {
+    if (text === 'checkpoint') done += 'c';
+    if (!text.includes('pg_switch_wal')) return [];
+    done += 's';
+    return [{ lsn: '0/1', size: 500 * MB }];
+  };
+  const lab = Object.assign(labWith([]), { probes: { query }, timeline: { action() {} } });
+  await write(lab, walBytesOf('1GB'));
+  expect(done).toBe(expected);
+});

@@ -1,5 +1,11 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { clusterOf, DEMANDS, FAILOVER, trialOf } from '../../../../test/support/lab-result.ts';
+import {
+  clusterOf,
+  DEMANDS,
+  FAILOVER,
+  SPLIT,
+  trialOf,
+} from '../../../../test/support/lab-result.ts';
 import { failuresFor, jobsFor, labsThatFit } from '../plan.ts';
 import { findingsOf } from '../report/report.ts';
 import { NotFormed } from '../sandboxed/formation.ts';
@@ -19,11 +25,14 @@ vi.mock('./trial.ts', async (original) => ({
   runTrial: run,
 }));
 
-async function runWith(isBusy: (count: number) => boolean): Promise<Trial[]> {
+async function runWith(isBusy: (count: number) => boolean, first = FAILOVER): Promise<Trial[]> {
   run.mockReset().mockImplementation(async (_session, { name }) => {
     const { length } = run.mock.calls;
     const strain = isBusy(length) ? `the machine was too busy: by ${length} s` : null;
-    const trial = { ...trialOf(name, FAILOVER, { strain }), wasTooBusy: strain !== null };
+    const trial = {
+      ...trialOf(name, length === 1 ? first : FAILOVER, { strain }),
+      wasTooBusy: strain !== null,
+    };
     // The lab cannot be reused after the third run, so a second one starts.
     return { trial, losesDcs: length === 3 };
   });
@@ -55,6 +64,24 @@ it('the check stops after two runs on an overloaded machine, and reports each re
 it('the check completes all failure scenarios if the machine is only intermittently busy', async () => {
   const failures = await runWith((count) => count < 10 && count % 2 === 1);
   expect(failures.map(({ status }) => status)).toEqual(Array(12).fill('passed'));
+});
+
+it('a second primary on a busy machine fails the check, although the retry passes', async () => {
+  const failures = await runWith((count) => count === 1, SPLIT);
+  expect(run).toHaveBeenCalledTimes(13);
+  expect(failures.map(({ status }) => status)).toEqual(['failed', ...Array(11).fill('passed')]);
+});
+
+it("every job has the user's limits and logical slots, and strict mode adds a failure", () => {
+  const cluster = clusterOf({
+    ...{ ttl: 30, synchronous_mode: true, synchronous_mode_strict: true },
+    slots: { cdc: { type: 'logical', database: 'postgres', plugin: 'test_decoding' } },
+  });
+  const limits = { walBytes: 7, maxDowntimeMs: 9, failsConditional: true, accepted: ['timing'] };
+  const subject = { ...limits, cluster, options: {} };
+  const jobs = jobsFor(subject, failuresFor(subject), () => []);
+  expect(jobs[0]).toMatchObject({ label: 'standby-crash', demands: { watchesHealthy: true } });
+  for (const { demands } of jobs) expect(demands).toMatchObject({ ...limits, slots: ['cdc'] });
 });
 
 it.each([

@@ -27,7 +27,10 @@ interface World {
   readonly strain?: string;
   readonly notStarted?: readonly string[];
   readonly lacksDcs?: boolean;
+  readonly rebuilt?: readonly { node: string }[];
   readonly missesChanges?: boolean;
+  /** Whether each node's machine has an etcd member. */
+  readonly isColocated?: boolean;
 }
 let world: World;
 
@@ -80,8 +83,9 @@ vi.mock('./consumer.ts', () => ({
 }));
 vi.mock('./evidence.ts', async (original) => ({
   ...(await original<object>()),
+  recurringErrors: async () => [{ id: 'logged-error' }],
   renewsLeaderKey: async () => !world.lacksDcs,
-  watchEvidence: () => () => ({ rebuilt: [], notStarted: world.notStarted ?? [] }),
+  watchEvidence: () => () => ({ rebuilt: world.rebuilt ?? [], notStarted: world.notStarted ?? [] }),
 }));
 vi.mock('./standbys.ts', () => ({ preferLocalStandbys: () => world.done.push('local standbys') }));
 vi.mock('./strain.ts', () => ({
@@ -125,8 +129,13 @@ describe('a trial', () => {
     const active: { action: string; targets: readonly string[] }[] = [];
     const roleOf = (node: string) =>
       world.record.roles.findLast((one) => one.node === node && one.atMs <= world.nowMs)?.role;
+    const membersOn = (node: string) => (world.isColocated ? [node.replace('pg', 'etcd')] : []);
     const session = {
-      ...{ lab: { ...names, probes: { roleOf, query() {} } }, faults: { active }, changes: [] },
+      ...{
+        lab: { ...names, sandbox: { membersOn }, probes: { roleOf, query() {} } },
+        faults: { active },
+        changes: [],
+      },
       now: () => world.nowMs,
       get record() {
         const { record, nowMs } = world;
@@ -136,11 +145,14 @@ describe('a trial', () => {
       },
       perform({ action, args }: Step) {
         world.done.push([action, ...args].join(' '));
-        active.push({ action, targets: args });
+        active.push({
+          action,
+          targets: [...args, ...(action === 'crash' ? args.flatMap(membersOn) : [])],
+        });
       },
     };
     const failure = failuresOf(names, false).find((one) => one.name === name);
-    const demands = { ...DEMANDS, walBytes: 7, slots: ['cdc'] };
+    const demands = { ...DEMANDS, walBytes: 7, slots: ['cdc'], watchesHealthy: true };
     return (await runTrial(session as never, must(failure, 'it exists'), demands, '')).trial;
   }
 
@@ -157,15 +169,40 @@ describe('a trial', () => {
     expect(world.done.join(', ')).toBe(done);
   });
 
+  it('passes only conditionally if the lab has spared an etcd member', async () => {
+    const given = { isColocated: true, settings: { retry_timeout: 3, failsafe_mode: false } };
+    const { checks, isConditional } = await run('standby-loss', STEADY, given);
+    expect(world.done.join(', ')).toBe('crash pg2, kill pg3, 7 B during, heal, start pg3');
+    expect(isConditional).toBe(true);
+    expect(checks.find(({ text }) => text === 'writes-resume')?.conditionIds).toEqual([
+      'etcd-election',
+      'etcd-spared',
+    ]);
+  });
+
+  it('keeps the warnings about the healthy cluster', async () => {
+    expect((await run('node-crash', FAILOVER)).warnings).toEqual([{ id: 'logged-error' }]);
+  });
+
   const NO_PRIMARY: readonly Phase[] = [
     ['pg1', 'primary', 0, 2],
     ['pg1', 'down', 2],
   ];
+
+  it('starts the standby that died first before the old primary, if writes have stopped', async () => {
+    const settings = { synchronous_standby_names: 'pg3' };
+    const { status } = await run('standby-then-primary', NO_PRIMARY, { settings });
+    expect([status, ...world.done].join(', ')).toBe(
+      'failed, crash pg3, crash leader, start pg3, heal',
+    );
+  });
+
   it.each<[string, readonly Phase[], Partial<World>, string]>([
     ['node-crash', FAILOVER, {}, 'passed'],
     ['node-crash', FAILOVER, { strain: 'too busy' }, 'error'],
     ['node-crash', FAILOVER, { missesChanges: true }, 'failed no-missed-changes'],
     ['node-crash', FAILOVER, { notStarted: ['/bin/a'] }, 'failed commands-start'],
+    ['node-crash', FAILOVER, { rebuilt: [{ node: 'pg1' }] }, 'passed rebuild'],
     ['node-crash', SPLIT, {}, 'failed no-lost-writes one-primary'],
     ['dcs-outage', STEADY, { lacksDcs: true }, 'failed dcs-returns'],
     ['standby-loss', NO_PRIMARY, {}, 'failed writes-resume no-wal'],
