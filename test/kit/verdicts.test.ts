@@ -28,6 +28,7 @@ import { Pause } from '../../src/kit/embed/faults/pause.ts';
 import { PeerNetwork } from '../../src/kit/embed/faults/peers.ts';
 import type { FixtureOptions } from '../../src/kit/embed/fixture.ts';
 import { LeaseHolders } from '../../src/kit/embed/leases/holders.ts';
+import { jestHooks, jestTest } from '../../src/kit/embed/runners/jest.ts';
 import { nodeHooks, nodeTest } from '../../src/kit/embed/runners/node-test.ts';
 import { clusterKit, memberKit, type Suite } from '../../src/kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures, TestRun } from '../../src/kit/embed/runners/test-run.ts';
@@ -889,6 +890,21 @@ describe('with a fault that was never hit', () => {
     await expect(onFinished.mock.lastCall?.[0]()).rejects.toThrow('never hit');
   });
 
+  it("Jest's test, a concurrent one and the last hook of useEtcd fail", async () => {
+    vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    onTestFinished(() => void vi.restoreAllMocks().unstubAllGlobals());
+    const [declare, afterEach] = [vi.fn(), vi.fn()];
+    vi.stubGlobal('test', Object.assign(declare, { concurrent: declare }));
+    vi.stubGlobal('afterEach', afterEach);
+    const test = jestTest(starter() as never);
+    for (const form of [test, test.concurrent]) {
+      form('test', () => {});
+      await expect(declare.mock.lastCall?.[1]()).rejects.toThrow('never hit');
+    }
+    jestHooks(suite);
+    await expect(afterEach.mock.lastCall?.[0]()).rejects.toThrow('never hit');
+  });
+
   it('the last hook of useEtcd for node:test fails, in the second test too', async () => {
     nodeHooks(suite);
     for (const name of ['first', 'second']) {
@@ -922,4 +938,25 @@ describe('with a fault that was never hit', () => {
       'first,second,body',
     ]);
   });
+});
+
+it.each([
+  [{ clientTime: 'manual' }, {}],
+  [{}, { clientTime: 'manual' }],
+] as const)("advance runs a client's timers with %j and a link with %j", async (options, own) => {
+  await using etcd = await startEtcd({ time: 'manual', ...options });
+  const link = await etcd.link(own);
+  await link.client.lease(60);
+  const after = etcd.callLog().lastId;
+  await etcd.advance('30s');
+  expect(link.calls({ method: 'leaseKeepAlive', after })).not.toEqual([]);
+});
+
+it('a user of the option auth has only the access that it lists', async () => {
+  const users = { app: { password: 'secret', read: ['r/'], readWrite: ['w/'] } };
+  await using etcd = await startEtcd({ auth: { users } });
+  const { client } = await etcd.link({ username: 'app', password: 'secret' });
+  const calls = ['r/1', 'w/1', 'w0'].flatMap((name) => [client.get(name), client.put(name, '')]);
+  const results = await Promise.allSettled(calls);
+  expect(results.map(({ status }) => (status === 'fulfilled' ? '+' : '-')).join('')).toBe('+-++--');
 });

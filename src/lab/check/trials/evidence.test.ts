@@ -1,6 +1,8 @@
 import { expect, it, vi } from 'vitest';
 import type { Lab } from '../../cluster/lab.ts';
+import { startIfDown, stopProgram } from '../../cluster/programs.ts';
 import { recurringErrors, renewsLeaderKey, watchEvidence } from './evidence.ts';
+import { preferLocalStandbys } from './standbys.ts';
 import { MB, walBytesOf, watchMissingWal, writeWalBefore, writeWalDuring } from './wal.ts';
 
 /** The nodes' logs, and the lines that pg2 adds during each of the next waits. */
@@ -22,12 +24,15 @@ vi.mock('../../cluster/lab.ts', async (original) => {
 vi.mock('../../cluster/nodes.ts', async (original) => ({
   ...(await original<object>()),
   leaderOf: () => 'pg1',
+  untilModesApply() {},
   timingOf: () => ({ loopMs: 1000 }),
 }));
 vi.mock('../../config/directory.ts', async (original) => ({
   ...(await original<object>()),
   loginOf: (lab: Lab) => lab.probes,
+  nodeNamed: (_lab: Lab, name: string) => name,
 }));
+vi.mock('../../cluster/programs.ts', () => ({ startIfDown: vi.fn(), stopProgram: vi.fn() }));
 vi.mock('../../observe/sql.ts', async (original) => ({
   ...(await original<object>()),
   Connection: class {
@@ -109,4 +114,19 @@ it.each([
   const lab = Object.assign(labWith([]), { probes: { query }, timeline: { action() {} } });
   await write(lab, walBytesOf('1GB'));
   expect(done).toBe(expected);
+});
+
+it.each([
+  ['pg2', []],
+  ['pg3', ['pg3']],
+])('before the site of pg1 and pg2 fails, the synchronous %s restarts %j', async (name, nodes) => {
+  vi.clearAllMocks();
+  const sites = new Map([
+    ['a', ['pg3']],
+    ['b', ['pg1', 'pg2']],
+  ]);
+  const probes = { query: async () => [{ name }], roleOf: () => 'replica' };
+  await preferLocalStandbys({ lab: { ...labWith([]), sites, probes } } as never, () => {});
+  expect(vi.mocked(stopProgram).mock.calls.map(([, node]) => node)).toEqual(nodes);
+  expect(vi.mocked(startIfDown).mock.calls.flatMap(([, started]) => started)).toEqual(nodes);
 });
