@@ -42,6 +42,8 @@ export const limits = {
   appendBytesMax: 1 * MIB,
   /** Maximum bytes of entries in a probe, the append that tests where a follower's log matches. */
   probeBytesMax: 4 * KIB,
+  /** The same for a probe that is sent while an earlier one may be in flight. */
+  repeatedProbeBytesMax: 0,
   /** Maximum number of append messages in flight to one follower (etcd: maxInflightMsgs). */
   appendsInflightMax: 512,
   /** Bytes of entries in flight to one follower. The append that crosses the limit is sent. */

@@ -233,7 +233,7 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   const progress = core.progress.get(message.from);
   if (progress === undefined) return;
   progress.recentActive = true;
-  const probeBytesMax = isPaused(progress) ? 0 : limits.probeBytesMax;
+  const probeBytesMax = isPaused(progress) ? limits.repeatedProbeBytesMax : limits.probeBytesMax;
   resume(progress);
   // Send an append to a follower that is behind, even if its inflight window is full or a probe is
   // in flight. In those cases the append has no entries. The follower's response either lets

@@ -276,6 +276,8 @@ function holdNextAppend(
 const TORN_INSTALLS: Aim = {
   plan() {
     Object.assign(limits, { raftLogStepEntries: 1, raftLogBytesAwaitedMax: 256 });
+    // Only full probes, which Go's etcd sends, bring entries before the snapshot is acknowledged.
+    Object.assign(limits, { probeBytesMax: 64 * KIB, repeatedProbeBytesMax: 64 * KIB });
     const settings = { snapshotCatchupEntries: 5, quotaBackendBytes: 0, preVote: true };
     return { initialMembers: 3, lateMsMax: 0, flushMs: 0, settings };
   },

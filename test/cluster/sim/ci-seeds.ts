@@ -2,8 +2,8 @@
 
 export const CI_SEEDS = { first: 1, last: 260 } as const;
 
-/** The seeds of the liveness mode. */
-export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
+/** The seeds of the liveness mode. Only about one in fifty finds its rarest planted bug. */
+export const LIVENESS_SEEDS = { first: 1, last: 100 } as const;
 
 /**
  * The seeds of the aimed mode. Any change of the server's timing changes what a seed does, so CI
@@ -49,7 +49,7 @@ export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
   },
   'a failed snapshot leaves its receiver inactive': {
     mode: 'liveness',
-    seed: 25,
+    seed: 68,
     failure: /^no quorum serves after damaged leader/,
   },
   'a member replaces damaged values only once it serves': {

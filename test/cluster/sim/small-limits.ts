@@ -59,6 +59,7 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
     walBytesPerSnapshotAloneMax: limits.walBytesPerSnapshotMax / 8,
     // Some seeds have entries that are too large for a probe.
     probeBytesMax: limits.raftLogStepEntries < 10 ? 1 : REAL.probeBytesMax,
+    repeatedProbeBytesMax: REAL.repeatedProbeBytesMax,
     // The simulated load is light, and should reach the syncs on the event loop too.
     walLoopSyncIntervalMsMax: limits.stepKeysMax < 100 ? 1000 : 20,
   });
