@@ -87,6 +87,26 @@ describe('physical compaction', () => {
     expect(store.compactionPending).toBe(false);
   });
 
+  it('keeps the deleted keys that are put again between its steps', async () => {
+    const keys = Array.from({ length: 2 * limits.stepKeysMax + 1 }, (_, i) => `k${1000 + i}`);
+    const again: string[] = [];
+    // The first of these keys has already been trimmed, and the other one at first not yet.
+    const putAgain = async () => {
+      for (const key of [keys.shift(), keys.pop()] as string[]) {
+        put(key);
+        again.push(key);
+      }
+    };
+    store = await KvStore.open(rows, { yieldToLoop: putAgain });
+    for (const write of [put, remove]) for (const key of keys) write(key);
+    put('other');
+    expect(store.compact(store.revision)).toBeNull();
+    await store.runCompaction(putAgain, never);
+    expect(again.length).toBeGreaterThan(6);
+    expect(again.filter((key) => store.get(k(key)) === null)).toEqual([]);
+    expect(await entries()).toHaveLength(again.length + 1);
+  });
+
   it('keeps a tombstone at the compacted revision and drops it at the next one', async () => {
     put('a');
     remove('a');

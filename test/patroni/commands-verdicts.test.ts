@@ -117,7 +117,8 @@ describe('lab patroni run', () => {
       1,
     ],
   ])('counts each within from its own step, so %j exits with %d', async (steps, code) => {
-    replay(FAILOVER);
+    // The time for which the lab watches a fault is longer than each limit, and extends none.
+    replay(FAILOVER, 35_000);
     const scenario = { steps: [...KILL, ...steps], expect: ['one-primary'] };
     expect((await command('run', scenario)).code).toBe(code);
   });
