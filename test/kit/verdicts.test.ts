@@ -595,11 +595,20 @@ it('expireLeases on a link expires the leases that no reachable client has renew
   await etcd.advance('1500ms');
   await expect(link.expireLeases()).rejects.toThrow('is not cut off');
   await expect(etcd.expireLeases({})).rejects.toThrow('needs a key or a prefix');
+  // A link that is not cut off renews a lease first, and another client after it.
+  const connected = await etcd.link();
+  await grant('shared later', 60, connected, connected, healthy);
+  await expect(connected.expireLeases({ notifyHolder: true })).rejects.toThrow('is also renewed');
   link.cut();
   alsoCut.cut();
   const expired = (await link.expireLeases()).flatMap(({ keys }) => keys);
   expect(expired).toEqual(['handed over', 'renewed', 'both cut', 'granted']);
-  expect(Object.keys(await etcd.dump())).toEqual(['foreign', 'shared', 'shared directly']);
+  expect(Object.keys(await etcd.dump())).toEqual([
+    'foreign',
+    'shared',
+    'shared directly',
+    'shared later',
+  ]);
   await expect(link.expireLeases()).rejects.toThrow('has no lease that would expire');
 });
 
