@@ -1,7 +1,7 @@
 // Snapshot transfers between transports. A truncated snapshot must never be accepted.
 import { type AddressInfo, createServer as createNetServer } from 'node:net';
 import { buffer } from 'node:stream/consumers';
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, onTestFinished } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import {
   cleanups,
@@ -190,6 +190,9 @@ describe('a snapshot transfer', () => {
   });
 
   it('outlasts the stall timeout as long as the receiver keeps reading', async () => {
+    const { peerSnapshotStallMsMax } = limits;
+    onTestFinished(() => void Object.assign(limits, { peerSnapshotStallMsMax }));
+    Object.assign(limits, { peerSnapshotStallMsMax: 3000 });
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const b = await start({ id: 0xb2n, snapshot: async (_, body) => void (await buffer(body)) });
