@@ -208,6 +208,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     return this.output.exceeds(this.account.memory.socketBytesMax);
   }
 
+  callWeight(path: string): number {
+    return this.#options.callWeight?.(path) ?? 1;
+  }
+
   onResponseFrame(): void {
     this.#pings.noteResponse();
   }

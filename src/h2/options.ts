@@ -14,6 +14,8 @@ export interface Http2Socket extends Duplex, Address {}
 
 export interface Http2Options {
   readonly onCall: (call: GrpcCall) => void;
+  /** How much a call of this method counts towards `h2StreamsTotalMax`. The default is 1. */
+  readonly callWeight?: (path: string) => number;
   /** Handles non-gRPC requests. If absent, they are rejected. */
   readonly onPlain?: (exchange: PlainExchange) => void;
   /** Called once, after the connection has closed and its open calls have been cancelled. */

@@ -37,6 +37,7 @@ export interface StreamHost {
   readonly peerFrameBytesMax: number;
   /** True while the connection's send buffer is full. */
   readonly congested: boolean;
+  callWeight(path: string): number;
   /** Called whenever the stream sends HEADERS or DATA. */
   onResponseFrame(): void;
   /** Bytes of queued responses that may still be sent before yielding to the event loop. */
@@ -120,9 +121,9 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.remoteClosed = remoteClosed;
   }
 
-  /** The stream's memory cost relative to a gRPC call. A plain request adds two Node streams. */
+  /** The stream's memory cost relative to a watch stream. A plain request adds two Node streams. */
   get weight(): number {
-    return this.#plain === null ? 1 : 4;
+    return this.#plain === null ? this.#host.callWeight(this.path) : 4;
   }
 
   get head(): PlainHead {

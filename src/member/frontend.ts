@@ -26,7 +26,7 @@ import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
 import { type AuditFile, openAuditFile } from '../server/calls/audit-file.ts';
 import type { Calls } from '../server/calls/calls.ts';
-import { createGrpc } from '../server/calls/grpc.ts';
+import { callWeight, createGrpc } from '../server/calls/grpc.ts';
 import type { Method } from '../server/calls/rpc.ts';
 import { createRpcGate, limitedPerUser, type RpcGate } from '../server/calls/rpc-gate.ts';
 import { traced } from '../server/calls/tracing.ts';
@@ -428,6 +428,7 @@ interface Http2Parts {
 function http2Handler(config: Settings, { served, calls, connections, onPlain }: Http2Parts) {
   const options = {
     onCall: createGrpc(served.methods, calls),
+    callWeight,
     messageBytesMax: config.maxRequestBytes + limits.grpcOverheadBytes,
     maxConcurrentStreams: config.maxConcurrentStreams,
     headerBytesMax: limits.headerBytesMax,

@@ -2,10 +2,22 @@
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { Message } from '../../base/message.ts';
+import { Election, Lock } from '../../codec/gen/methods.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import type { Caller } from './access.ts';
 import { type Calls, type ResponseSink, StreamCall, UnaryCall } from './calls.ts';
 import type { Method } from './rpc.ts';
+
+/** While one of these calls waits, it holds up to twice the memory of a watch stream. */
+const HEAVY_PATHS = new Set<string>([
+  Lock.Lock.path,
+  Election.Campaign.path,
+  Election.Observe.path,
+]);
+
+export function callWeight(path: string): number {
+  return HEAVY_PATHS.has(path) ? 2 : 1;
+}
 
 export function createGrpc(served: readonly Method[], calls: Calls): (call: GrpcCall) => void {
   const methods = new Map(served.map((method) => [method.path, method]));

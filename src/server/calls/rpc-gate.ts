@@ -34,10 +34,43 @@ export interface RpcGate {
 /** As in etcd, streams that require a leader fail after this many election timeouts without one. */
 const LEADERLESS_TIMEOUTS_MAX = 3;
 
-interface OpenStream {
+/** A stream that is in `streams` until it closes. A class needs less memory than closures do. */
+class OpenStream implements Input<Uint8Array> {
   readonly output: Output<Message>;
   readonly method: StreamMethod;
   readonly requiresLeader: boolean;
+  readonly #input: Input<Uint8Array>;
+  readonly #streams: Set<OpenStream>;
+
+  constructor(
+    streams: Set<OpenStream>,
+    method: StreamMethod,
+    caller: Caller,
+    output: Output<Message>,
+  ) {
+    this.output = output;
+    this.method = method;
+    this.requiresLeader = requiresLeader(caller);
+    this.#input = method.open(caller, output);
+    this.#streams = streams.add(this);
+  }
+
+  message(request: Uint8Array): void {
+    this.#input.message(request);
+  }
+
+  halfClose(): void {
+    this.#input.halfClose();
+  }
+
+  close(): void {
+    this.#streams.delete(this);
+    this.#input.close();
+  }
+}
+
+function requiresLeader(caller: Caller): boolean {
+  return caller.metadata('hasleader') === 'true';
 }
 
 export function createRpcGate(
@@ -48,7 +81,6 @@ export function createRpcGate(
   const budget = new RequestBudget();
   let closed = false;
   let leaderlessSinceMs: number | null = null;
-  const requiresLeader = (caller: Caller): boolean => caller.metadata('hasleader') === 'true';
   const admit = (caller: Caller, servesLearner: () => boolean): void => {
     if (closed) throw errors.stopped;
     if (replica.isLearner && !caller.mayUseLearner && !servesLearner()) {
@@ -73,17 +105,7 @@ export function createRpcGate(
     },
     stream(method, caller, output) {
       admit(caller, () => method.learner === 'ALWAYS');
-      const stream = { output, method, requiresLeader: requiresLeader(caller) };
-      const input = method.open(caller, output);
-      streams.add(stream);
-      return {
-        message: (request) => input.message(request),
-        halfClose: () => input.halfClose(),
-        close() {
-          streams.delete(stream);
-          input.close();
-        },
-      };
+      return new OpenStream(streams, method, caller, output);
     },
     tick(nowMs) {
       if (replica.lead !== null) {

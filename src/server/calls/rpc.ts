@@ -236,12 +236,7 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
       // `null`, the method relies on being checked here instead, so deny it.
       if (access.admit(row, caller) !== null) throw errors.permissionDenied;
       const input = run(caller, new EncodedOutput(output, row.response.encode));
-      return {
-        message: (bytes) =>
-          input.message(requestOf(row.request.decode, bytes, STREAM_ERROR_PREFIX)),
-        halfClose: () => input.halfClose(),
-        close: () => input.close(),
-      };
+      return new DecodedInput(input, row.request.decode);
     },
   };
 }
@@ -255,6 +250,29 @@ export function drained<Res>(output: Output<Res>, caller: Caller): Promise<void>
       resolve();
     });
   });
+}
+
+/** Decodes the requests of a stream. A class needs less memory than closures do. */
+class DecodedInput<Req> implements Input<Uint8Array> {
+  readonly #input: Input<Req>;
+  readonly #decoder: (r: Reader) => Req;
+
+  constructor(input: Input<Req>, decoder: (r: Reader) => Req) {
+    this.#input = input;
+    this.#decoder = decoder;
+  }
+
+  message(bytes: Uint8Array): void {
+    this.#input.message(requestOf(this.#decoder, bytes, STREAM_ERROR_PREFIX));
+  }
+
+  halfClose(): void {
+    this.#input.halfClose();
+  }
+
+  close(): void {
+    this.#input.close();
+  }
 }
 
 /**

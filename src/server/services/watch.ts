@@ -120,17 +120,19 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #budget: RequestBudget;
   readonly #encoder: EventEncoder;
   readonly #pacer: WatchPacer;
+  readonly #socketClock: Clock;
   readonly #caller: Caller;
   readonly #output: Output<Message>;
   readonly #onClose: () => void;
   readonly #watches = new Map<number, Watch>();
   readonly #byWatcher = new Map<Watcher, Watch>();
-  /**
-   * The watchers that wait for this stream's buffer to drain. Those in `#queue` wait for memory.
-   */
-  readonly #blocked = new Set<Watcher>();
-  readonly #queue: WatcherQueue<Watcher> | undefined;
-  readonly #stallTimer: StallTimer;
+  // The next three are created when a watcher first waits. Most streams never need them, and
+  // `h2StreamsTotalMax` leaves a stream less than 4 KiB of the heap.
+  /** The watchers that wait for this stream's buffer to drain. */
+  #blocked: Set<Watcher> | undefined;
+  /** The watchers that wait for memory. */
+  #queue: WatcherQueue<Watcher> | undefined;
+  #stallTimer: StallTimer | undefined;
   /** Watches that have lost read permission. The next tick cancels them. */
   #denied: Watch[] = [];
   /** The auth revision at which the permissions of all watches were last checked. */
@@ -139,7 +141,6 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #nextId = 0;
   #nextProgressMs: number;
   #stopProgressTimer: Stop | null = null;
-  #waitsForDrain = false;
   /**
    * The size limit of the batches in which a lagging watcher catches up. It is lowered when a batch
    * is refused memory, and doubles with each batch that is admitted.
@@ -162,18 +163,10 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#budget = budget;
     this.#encoder = encoder;
     this.#pacer = pacer;
+    this.#socketClock = socketClock;
     this.#caller = caller;
     this.#output = output;
     this.#onClose = onClose;
-    this.#queue = caller.account && new WatcherQueue(caller.account, this.#resume);
-    this.#stallTimer = new StallTimer(socketClock, {
-      output,
-      account: caller.account,
-      isWaiting: () => this.#isWaiting,
-      onStall: () => {
-        for (const watcher of this.#byWatcher.keys()) context.replica.view().hub.stalled(watcher);
-      },
-    });
     // As in etcd, add up to 10% of jitter, so that streams do not all report at once.
     const { progressNotifyMs } = effective(context.config);
     const jitterMs = Math.max(1, Math.floor(progressNotifyMs / 10));
@@ -219,7 +212,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   close(): void {
     this.#closed = true;
-    this.#stallTimer.stop();
+    this.#stallTimer?.stop();
     this.#stopProgressTimer?.();
     for (const watch of this.#watches.values()) this.#remove(watch);
     this.#onClose();
@@ -247,9 +240,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const { bufferedBytes } = this.#output;
     if (bufferedBytes > 0 && bufferedBytes > this.#context.responses.streamBytesMax) {
       this.#queue?.leave(watcher);
-      this.#blocked.add(watcher);
-      this.#resumeOnDrain();
-      this.#stallTimer.start();
+      this.#resumeOnDrain(watcher);
+      this.#startStallTimer();
       return false;
     }
     const wantsAll = watch.wantsPut && watch.wantsDelete;
@@ -288,9 +280,10 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const pairs = events.length * (watch.prevKv ? 2 : 1);
     const bytes = account?.estimate(batch.bytes.length, pairs) ?? 0;
     if (account?.admit(bytes, turnBytes) === false) {
-      this.#stallTimer.start();
+      this.#startStallTimer();
       if (events[0]?.revision === events.at(-1)?.revision) {
-        this.#queue?.wait(watcher, bytes);
+        this.#queue ??= new WatcherQueue(account, (waiting) => this.#resume(waiting));
+        this.#queue.wait(watcher, bytes);
       } else {
         // Retry with fewer revisions instead of waiting for memory. Previous values can make a
         // batch much larger than its events, so this may take several attempts.
@@ -488,7 +481,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#budget.release(watch.bytes);
     this.#watches.delete(id);
     this.#byWatcher.delete(watcher);
-    this.#blocked.delete(watcher);
+    this.#blocked?.delete(watcher);
     this.#queue?.leave(watcher);
   }
 
@@ -566,18 +559,32 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#output.send(encodeResponse(fields));
   }
 
-  #resumeOnDrain(): void {
-    if (this.#waitsForDrain) return;
-    this.#waitsForDrain = true;
+  #resumeOnDrain(watcher: Watcher): void {
+    if (this.#blocked !== undefined) return void this.#blocked.add(watcher);
+    const blocked = new Set([watcher]);
+    this.#blocked = blocked;
     this.#output.onDrain(() => {
-      this.#waitsForDrain = false;
-      const blocked = [...this.#blocked];
-      this.#blocked.clear();
-      for (const watcher of blocked) this.#resume(watcher);
+      this.#blocked = undefined;
+      for (const waiting of blocked) this.#resume(waiting);
     });
   }
 
-  readonly #resume = (watcher: Watcher): void => this.#context.replica.view().hub.resume(watcher);
+  #resume(watcher: Watcher): void {
+    this.#context.replica.view().hub.resume(watcher);
+  }
+
+  #startStallTimer(): void {
+    this.#stallTimer ??= new StallTimer(this.#socketClock, {
+      output: this.#output,
+      account: this.#caller.account,
+      isWaiting: () => this.#isWaiting,
+      onStall: () => {
+        const { hub } = this.#context.replica.view();
+        for (const watcher of this.#byWatcher.keys()) hub.stalled(watcher);
+      },
+    });
+    this.#stallTimer.start();
+  }
 }
 
 /** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */

@@ -147,7 +147,7 @@ export function testUses(uses: readonly Use[]): void {
     it.runIf(CAN_LIMIT)(`${use.limits[0]}: ${use.what}${over}`, async () => {
       const site = await startSite(use);
       await Promise.race([use.run(site), site.member.process.ended]);
-      expect(site.member.running, 'the member runs').toBe(true);
+      expect(site.member.running, `the member runs:\n${site.member.tail()}`).toBe(true);
       expect(site.hasPeaked).toBe(true);
       await site.bystander.finish();
     });
