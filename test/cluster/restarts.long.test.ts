@@ -19,9 +19,13 @@ const released = {
   command: [process.execPath, `${await builtRelease('0.6.0')}/dist/etcd.js`],
 };
 
+interface Load {
+  writes: number;
+  compactions: number;
+}
+
 /** Writes 40 keys, sometimes deletes all, and compacts at or near the head, often at a tombstone. */
-async function churn(members: readonly Member[], prng: Prng, signal: AbortSignal) {
-  const done = { writes: 0, compactions: 0 };
+async function churn(members: readonly Member[], prng: Prng, done: Load, signal: AbortSignal) {
   for (; !signal.aborted; await pause(2)) {
     const { api } = must(members[prng.below(members.length)], 'a member');
     const key = Buffer.from(`k${prng.below(40)}`);
@@ -36,7 +40,6 @@ async function churn(members: readonly Member[], prng: Prng, signal: AbortSignal
     const revision = `${Math.max(1, headerOf(reply.message).revision - prng.below(3))}`;
     if ((await api.call('KV/Compact', { revision })).ok) done.compactions++;
   }
-  return done;
 }
 
 it.each([tested, released, ...others])(
@@ -48,9 +51,12 @@ it.each([tested, released, ...others])(
       const [one, two, member] = cluster.members as [Member, Member, Member];
       const prng = new Prng(Number(process.env['SEED'] ?? 1));
       const ended = new AbortController();
-      const load = churn(cluster.members, prng, ended.signal);
+      const done: Load = { writes: 0, compactions: 0 };
+      const load = churn(cluster.members, prng, done, ended.signal);
       try {
         for (let i = 0; i < RESTARTS; i++) {
+          // Restarts can outrun the load, whose one call may wait for seconds.
+          await expect.poll(() => done.compactions, { timeout: 60_000 }).toBeGreaterThan(i / 2);
           await (i % 2 === 0 ? member.kill() : member.stop());
           const restarted = i % 10 === 9 ? [member, prng.below(2) === 0 ? one : two] : [member];
           await restarted[1]?.stop();
@@ -66,7 +72,7 @@ it.each([tested, released, ...others])(
         ended.abort();
         await load;
       }
-      const { writes, compactions } = await load;
+      const { writes, compactions } = done;
       console.info(
         `${peers.label}: ${RESTARTS} restarts, ${writes} writes, ${compactions} compactions`,
       );
