@@ -487,9 +487,10 @@ export const USES: readonly Use[] = [
     async run(site) {
       const call = (await site.client(site.socket).connect()).watch();
       await reach([call], ({ hasBegun }) => hasBegun);
-      // Each step reads at most one flow-control window, of 64 KiB.
+      // Each step reads one flow-control window. Without a size, Node 26 would return one frame, and
+      // the member would see progress only about once a second.
       const stream = must(call.stream, 'a gRPC call has a stream').pause();
-      const reading = setInterval(() => stream.read(), 200);
+      const reading = setInterval(() => stream.read(64 * KIB), 200);
       onTestFinished(() => clearInterval(reading));
       const began = performance.now();
       const values = await fill(site, () => 'watched', 48, MIB / 4);
