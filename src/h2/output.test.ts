@@ -1,7 +1,7 @@
 // Output arrives complete and in order, whichever buffers it passed through.
 
 import { PassThrough } from 'node:stream';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { newResponseMemory } from '../../test/support/response-memory.ts';
 import { ConnectionAccount } from '../base/flow/response-memory.ts';
 import { Output } from './output.ts';
@@ -34,4 +34,29 @@ it('small and large frames are written intact and in order when many connections
     }
     expect(at).toBe(sent.length);
   }
+});
+
+/** Lets each connection buffer a message of 6 000 bytes, then flushes all. */
+function bytesAllocatedBy(connections: number): number {
+  const message = Buffer.alloc(6000);
+  const allocate = vi.spyOn(Buffer, 'allocUnsafeSlow').mockClear();
+  onTestFinished(() => allocate.mockRestore());
+  const outputs = Array.from({ length: connections }, () => {
+    const account = new ConnectionAccount(newResponseMemory(), { peer: '', destroy() {} });
+    const output = new Output(new PassThrough(), account, () => undefined);
+    output.data(1, message, 0, 5 + message.length);
+    return output;
+  });
+  const bytes = allocate.mock.calls.reduce((sum, [size]) => sum + size, 0);
+  for (const output of outputs) output.flush();
+  return bytes;
+}
+
+it('connections that respond at once get buffers in proportion to their responses', () => {
+  expect(bytesAllocatedBy(500)).toBeLessThan(500 * 13_000);
+});
+
+it('a few connections that respond again allocate no buffer', () => {
+  bytesAllocatedBy(8);
+  expect(bytesAllocatedBy(8)).toBe(0);
 });

@@ -93,7 +93,7 @@ export class Output {
     // A write queued in the socket keeps its whole buffer alive. If memory is scarce and the buffer
     // is mostly empty, write a copy of the used part instead.
     const isScarce = this.#backlog > 0 || this.#account.memory.socketBytesMax < BUFFER_BYTES;
-    if (!this.#isNetSocket || (isScarce && used < BUFFER_BYTES / 2)) {
+    if (!this.#isNetSocket || (isScarce && 2 * used < buffer.buffer.byteLength)) {
       const copy = Buffer.allocUnsafeSlow(used);
       buffer.copy(copy, 0, 0, used);
       socket.write(copy);
@@ -115,7 +115,7 @@ export class Output {
     }
     const pos = this.#length;
     if (pos + bytes > this.#buffer.length) {
-      const larger = spares.pop() ?? Buffer.allocUnsafeSlow(BUFFER_BYTES);
+      const larger = spares.pop() ?? Buffer.allocUnsafeSlow(grownSize(pos + bytes));
       this.#buffer.copy(larger, 0, 0, pos);
       this.#buffer = larger;
     }
@@ -220,8 +220,18 @@ export class Output {
   }
 }
 
+/**
+ * Returns the size of a new buffer for `bytes`. It is tight because V8 frees buffers late, unless
+ * the bytes fill a frame, which is usually followed by more.
+ */
+function grownSize(bytes: number): number {
+  return bytes < FRAME_BYTES_DEFAULT ? 2 * bytes : BUFFER_BYTES;
+}
+
+/** A buffer that had to grow leaves a spare of the full size, so that the next one need not. */
 function release(buffer: Buffer): void {
-  if (buffer.length === BUFFER_BYTES && spares.length < SPARE_BUFFERS_MAX) spares.push(buffer);
+  if (buffer.length === FIRST_BYTES || spares.length === SPARE_BUFFERS_MAX) return;
+  spares.push(buffer.length === BUFFER_BYTES ? buffer : Buffer.allocUnsafeSlow(BUFFER_BYTES));
 }
 
 function putHeader(
