@@ -1,7 +1,7 @@
 // Output arrives complete and in order, whichever buffers it passed through.
 
 import { PassThrough } from 'node:stream';
-import { expect, it, onTestFinished, vi } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { newResponseMemory } from '../../test/support/response-memory.ts';
 import { ConnectionAccount } from '../base/flow/response-memory.ts';
 import { Output } from './output.ts';
@@ -36,27 +36,30 @@ it('small and large frames are written intact and in order when many connections
   }
 });
 
-/** Lets each connection buffer a message of 6 000 bytes, then flushes all. */
-function bytesAllocatedBy(connections: number): number {
+/** Lets each of several new connections buffer a message of 6 000 bytes. */
+function respond(connections: number): { outputs: Output[]; allocatedBytes: number } {
   const message = Buffer.alloc(6000);
-  const allocate = vi.spyOn(Buffer, 'allocUnsafeSlow').mockClear();
-  onTestFinished(() => allocate.mockRestore());
+  const allocate = vi.spyOn(Buffer, 'allocUnsafeSlow');
   const outputs = Array.from({ length: connections }, () => {
     const account = new ConnectionAccount(newResponseMemory(), { peer: '', destroy() {} });
     const output = new Output(new PassThrough(), account, () => undefined);
     output.data(1, message, 0, 5 + message.length);
     return output;
   });
-  const bytes = allocate.mock.calls.reduce((sum, [size]) => sum + size, 0);
-  for (const output of outputs) output.flush();
-  return bytes;
+  const allocatedBytes = allocate.mock.calls.reduce((sum, [size]) => sum + size, 0);
+  allocate.mockRestore();
+  return { outputs, allocatedBytes };
 }
 
 it('connections that respond at once get buffers in proportion to their responses', () => {
-  expect(bytesAllocatedBy(500)).toBeLessThan(500 * 13_000);
+  const { allocatedBytes } = respond(500);
+  expect(allocatedBytes).toBeGreaterThan(0);
+  expect(allocatedBytes).toBeLessThan(500 * 13_000);
 });
 
 it('a few connections that respond again allocate no buffer', () => {
-  bytesAllocatedBy(8);
-  expect(bytesAllocatedBy(8)).toBe(0);
+  // These connections never flush, so they take all spare buffers that other tests have left.
+  respond(100);
+  for (const output of respond(8).outputs) output.flush();
+  expect(respond(8).allocatedBytes).toBe(0);
 });
