@@ -22,6 +22,8 @@ import { spyOnWarnings } from '../support/warnings.ts';
 
 /** Each loop stops after this many calls, which ends an operation that waits for it. */
 const CALLS_MAX = 1500;
+/** An advance waits for 2 000 calls, and one loop makes them all if a fault blocks the others. */
+const LONE_CALLS_MAX = 3000;
 /** In real time, a fast machine makes many more calls during one election. */
 const REAL_TIME_CALLS_MAX = 50_000;
 const BUSY = 'ETCD_NODE_BUSY_CLIENT';
@@ -210,7 +212,7 @@ describe.each([
     await using server = await (kind === 'member' ? startEtcd(options) : startCluster(3, options));
     const link = await server.link();
     await using client = connect(link.clientUrls);
-    const limit = isManual ? CALLS_MAX : REAL_TIME_CALLS_MAX;
+    const limit = isManual ? LONE_CALLS_MAX : REAL_TIME_CALLS_MAX;
     await beside(await callsOf(client), () => operate({ server, link, isManual }), limit);
   });
 });
@@ -270,7 +272,7 @@ it('advance() waits for an endless writer once, and for a chain again after that
   const advances = async () => {
     for (let i = 0; i < 10; i++) await etcd.advance('1s');
   };
-  await beside([put], advances, 3000);
+  await beside([put], advances, LONE_CALLS_MAX);
   await etcd.advance('1s');
 
   let calls = 0;
