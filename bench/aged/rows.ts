@@ -30,6 +30,11 @@ const SMALL = { keys: 100_000, bytes: 300 };
 const PODS = { keys: 20_000, bytes: 5000 };
 const EVENTS = { keys: 100_000, bytes: 500 };
 const HOT_PUTS = 300_000;
+/**
+ * The first resumes after a compaction take some 50 ms of CPU time, and a major garbage collection,
+ * which may or may not fall among them, takes 25 ms. So the guard judges them with the later ones.
+ */
+const RESUMES = { first: 50, later: 450 };
 const DELETED_KEYS = 50_000;
 /** The member reads the events of such a deletion from its backend. */
 const BATCH_KEYS = 25_000;
@@ -154,7 +159,7 @@ const hot: Row = {
     ...costLines('watch-rare', 'a quiet watch that resumes', 0.2),
     ...costLines('resume-compacted', 'a put and a watch from it, after a compaction', 1),
   ],
-  guarded: 'resume-compacted.cpu',
+  guarded: 'resume-all.cpu',
   async measure(site) {
     const { cluster, scale } = site;
     const member = await cluster.start(1);
@@ -166,7 +171,12 @@ const hot: Row = {
     const resumed = await costOf(cluster, 'watch-rare', 1, () => resume(2));
     await compact(member);
     const putAndResume = async (): Promise<void> => resume(await putRare(member));
-    return { ...resumed, ...(await costOf(cluster, 'resume-compacted', 50, putAndResume)) };
+    const first = await costOf(cluster, 'resume-compacted', RESUMES.first, putAndResume);
+    const later = await costOf(cluster, 'resume-later', RESUMES.later, putAndResume);
+    const all =
+      RESUMES.first * (first['resume-compacted.cpu'] ?? Number.NaN) +
+      RESUMES.later * (later['resume-later.cpu'] ?? Number.NaN);
+    return { ...resumed, ...first, 'resume-all.cpu': all };
   },
 };
 
