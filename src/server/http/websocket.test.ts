@@ -161,6 +161,7 @@ describe('a stream over WebSocket', () => {
 
   it.each([
     ['a short line as one frame', 3, 100, 1],
+    ['a line that may hold a shared value as one fragment per buffer', 3, 2000, 3],
     ['a long line as one fragment per buffer', 256, 100, 256],
     ['a line of too many buffers as one frame', 257, 100, 1],
   ])('sends %s, without its line break', async (_name, count, bytes, frames) => {

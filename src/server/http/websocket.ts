@@ -142,7 +142,7 @@ function linesOf(client: WebSocket, unsent: UnsentLines, isStrict: boolean): Lin
     if (client.readyState !== client.OPEN) return;
     if (typeof line === 'string') return sendFrame(line.trimEnd(), true);
     const bytes = line.reduce((sum, { length }) => sum + length, 0);
-    if (bytes <= limits.socketBufferBytes || line.length > FRAMES_MAX) {
+    if (bytes < limits.sharedPieceBytesMin || line.length > FRAMES_MAX) {
       return sendFrame(detached(Buffer.concat(line, bytes - 1)), true);
     }
     // Send each buffer of the line as a WebSocket fragment, so that shared buffers are not copied.
