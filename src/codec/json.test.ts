@@ -380,6 +380,17 @@ describe('a JSON response', () => {
     }
   });
 
+  it("keeps a chunk of several kilobytes out of Node's Buffer pool", () => {
+    const found = type('RangeResponse');
+    const bytes = found.encode(found.fromObject({ kvs: [{ value: Buffer.alloc(6000) }] })).finish();
+    const [chunk] = jsonChunks('etcdserverpb.RangeResponse', {
+      parts: [bytes],
+      length: bytes.length,
+    });
+    expect(chunk?.length).toBeGreaterThan(8000);
+    expect(chunk?.buffer.byteLength).toBe(chunk?.length);
+  });
+
   it('accepts packed and unpacked lists, and skips mismatched wire types', () => {
     const filters = Buffer.from('2802' + '2a020001' + '2801' + '0d00000000' + '1801', 'hex');
     expect(jsonFromWire('etcdserverpb.WatchCreateRequest', filters)).toBe(

@@ -8,6 +8,7 @@
 
 import { isUtf8 } from 'node:buffer';
 import { assert, must } from '../base/assert.ts';
+import { allocate } from '../base/copy-pool.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import { enumSchemas, messageSchemas } from './gen/schema.ts';
 import { JsonScanner } from './json-scanner.ts';
@@ -110,12 +111,19 @@ export function* jsonChunks(
     const isText = typeof part === 'string';
     if (isText) text += part;
     if (isText && text.length < CHUNK_LENGTH) continue;
-    const chunk = Buffer.from(text);
+    const chunk = bytesOf(text);
     text = '';
     if (chunk.length > 0) yield chunk;
     if (!isText) yield part;
   }
-  if (text !== '') yield Buffer.from(text);
+  if (text !== '') yield bytesOf(text);
+}
+
+/** Unlike `Buffer.from`, this keeps a long text out of Node's pool, so that queuing needs no copy. */
+function bytesOf(text: string): Buffer {
+  const bytes = allocate(Buffer.byteLength(text));
+  bytes.write(text);
+  return bytes;
 }
 
 function* printParts(

@@ -2,7 +2,7 @@
 
 import { must } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
-import { contiguous, type Message, Pieces, partsOf } from '../../base/message.ts';
+import { type Message, Pieces, partsOf } from '../../base/message.ts';
 import type { Steps } from '../../base/steps.ts';
 import type { Revision } from '../../base/types.ts';
 import { encodeWatchResponse, type WatchResponse } from '../../codec/gen/etcdserverpb.ts';
@@ -145,7 +145,8 @@ export class EventEncoder {
     const own = encode((w) => {
       w.raw(header);
       writeWatchId(w, watchId);
-      if (!isShared) for (const batch of batches) w.raw(contiguous(batch.bytes));
+      if (isShared) return;
+      for (const batch of batches) for (const part of partsOf(batch.bytes)) w.raw(part);
     }, null);
     const response = isShared ? new Pieces([own, ...partsOf(bytes)]) : own;
     if (cache && cache.size < CACHED_IDS_MAX) cache.set(watchId, response);
