@@ -8,7 +8,7 @@
 
 import { must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
-import { memoryLimitBytes } from '../base/memory-limit.ts';
+import { CONTAINER_BASELINE_BYTES, memoryLimitBytes } from '../base/memory-limit.ts';
 import type { Log } from '../log/log.ts';
 import type { View } from '../replica/apply/state-machine.ts';
 import type { ReplicaWrites } from '../replica/roles.ts';
@@ -75,8 +75,6 @@ const HEAP_FRACTION_MOSTLY_DELETED = 0.7;
 const INDEX_BYTES = { key: 52, revision: 16 } as const;
 /** Allows for unused space: the index's memory blocks are up to a third empty (`arena.ts`). */
 const INDEX_OVERHEAD = 1.5;
-/** The baseline memory use under write load: Node, the smallest caches and uncollected buffers. */
-const CONTAINER_BASELINE_BYTES = 128 * 1024 * 1024;
 /**
  * The container's memory above the baseline. It is at least an eighth of the limit, so that a
  * container smaller than the baseline can still serve a small store under light load.

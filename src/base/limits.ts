@@ -4,11 +4,20 @@
  */
 
 import { assert } from './assert.ts';
-import { withinMemory } from './memory-limit.ts';
+import { CONTAINER_BASELINE_BYTES, memoryLimitBytes, withinMemory } from './memory-limit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const SMALL_RESPONSE_BYTES = 32 * KIB;
+const LIST_RESPONSE_BYTES = 16 * MIB;
+/**
+ * The budget for unread lists. With the garbage of reading and encoding them, they take about twice
+ * as much, so their share is of what the baseline leaves of a memory limit. One list always fits.
+ */
+const LISTS_BYTES = Math.max(
+  LIST_RESPONSE_BYTES,
+  Math.min(512 * MIB, Math.floor((memoryLimitBytes - CONTAINER_BASELINE_BYTES) / 8)),
+);
 
 export const limits = {
   /** etcd: proposals are refused while more committed entries than this wait to be applied. */
@@ -309,7 +318,7 @@ export const limits = {
   responseClasses: [
     [SMALL_RESPONSE_BYTES, withinMemory(128 * MIB, 1 / 32)],
     [2 * MIB, withinMemory(256 * MIB, 1 / 16)],
-    [16 * MIB, withinMemory(512 * MIB, 1 / 8)],
+    [LIST_RESPONSE_BYTES, LISTS_BYTES],
     [Number.POSITIVE_INFINITY, withinMemory(512 * MIB, 1 / 16)],
   ],
   /**

@@ -5,6 +5,8 @@ import { cgroupMemoryLimit } from './memory-cgroup.ts';
 const MIB = 1024 * 1024;
 /** `withinMemory` assumes at least this much memory, so that buffers keep a usable size. */
 const MEMORY_BYTES_MIN = 128 * MIB;
+/** The baseline memory use under write load: Node, the smallest caches and uncollected buffers. */
+export const CONTAINER_BASELINE_BYTES = 128 * MIB;
 
 /**
  * The process's memory limit. `constrainedMemory` ignores ancestor cgroups, so the cgroup files are

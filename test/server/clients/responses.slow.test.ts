@@ -16,7 +16,7 @@ import { LARGE_BYTES, laterFor, type Member, startMember, until, withLimits } fr
 import { type Call, Client, TRANSPORTS, type Transport } from './transports.ts';
 
 const MIB = 1024 * 1024;
-// The size classes then have 8, 16, 32 and 16 MiB.
+// The size classes then have 8, 16, 16 and 16 MiB.
 vi.hoisted(() => vi.spyOn(process, 'constrainedMemory').mockReturnValue(256 * 1024 * 1024));
 const [SMALL, VALUES, LISTS, HUGE] = [20_000, MIB, 8 * MIB, 70 * MIB];
 const FILLER = new Uint8Array(HUGE);
