@@ -99,14 +99,16 @@ it.each([
   expect(line).toContain(missingWal());
 });
 
-// `c` is a checkpoint, and `s` a switch of segments. The first switch only ends the current one.
+// `c` is a checkpoint, `w` a wait for slots, and `s` a switch of segments. The first switch only
+// ends the current one.
 it.each([
-  ['before', writeWalBefore, 'cssss'],
-  ['during', writeWalDuring, 'ssssc'],
+  ['before', writeWalBefore, 'cssssw'],
+  ['during', writeWalDuring, 'sssswc'],
 ])('1GB of WAL %s a failure takes three whole segments of 500 MB', async (_, write, expected) => {
   let done = '';
   const query = async (_node: string, text: string) => {
     if (text === 'checkpoint') done += 'c';
+    if (text.includes('pg_replication_slots')) done += 'w';
     if (!text.includes('pg_switch_wal')) return [];
     done += 's';
     return [{ lsn: '0/1', size: 500 * MB }];

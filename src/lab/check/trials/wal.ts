@@ -4,7 +4,7 @@
 
 import { type Lab, poll, quiet, until } from '../../cluster/lab.ts';
 import { followLog } from '../../cluster/logs.ts';
-import { leaderOf } from '../../cluster/nodes.ts';
+import { leaderOf, timingOf } from '../../cluster/nodes.ts';
 import { labError, loginOf } from '../../config/directory.ts';
 import { Connection } from '../../observe/sql.ts';
 
@@ -61,19 +61,30 @@ async function advance(lab: Lab, bytes: number): Promise<string> {
   return end;
 }
 
+/**
+ * Waits until the query `text` finds no slot on the primary. A timeout is no error: a slot that
+ * never releases the WAL is part of the setup under test.
+ */
+async function untilSlotsRelease(lab: Lab, what: string, text: string, ms: number): Promise<void> {
+  const obstacle = async () => ((await lab.probes.query(leaderOf(lab), text)).length ? '' : null);
+  await poll(lab, quiet, what, obstacle, ms);
+}
+
 /** Writes WAL after a checkpoint, which pg_rewind will later need from the old primary. */
 export async function writeWalBefore(lab: Lab, bytes: number): Promise<void> {
   await lab.probes.query(leaderOf(lab), 'checkpoint');
   const text = `select from pg_replication_slots
     where slot_type = 'logical' and restart_lsn < '${await advance(lab, bytes)}'`;
-  const obstacle = async () => ((await lab.probes.query(leaderOf(lab), text)).length ? '' : null);
-  // A timeout is no error: a slot that never releases the WAL is part of the setup under test.
-  await poll(lab, quiet, 'the logical slots', obstacle, RELEASE_MS_MAX);
+  await untilSlotsRelease(lab, 'the logical slots', text, RELEASE_MS_MAX);
 }
 
 /** Writes WAL that the absent node will need, and then a checkpoint, which may remove that WAL. */
 export async function writeWalDuring(lab: Lab, bytes: number): Promise<void> {
   await advance(lab, bytes);
+  // The slot of a dead machine stays active until wal_sender_timeout, which may have only just
+  // ended. If Patroni means to drop the slot, it must get to do so, or the slot would keep the WAL.
+  const text = "select from pg_replication_slots where slot_type = 'physical' and not active";
+  await untilSlotsRelease(lab, 'the unused slots', text, 2 * timingOf(lab).loopMs);
   await lab.probes.query(leaderOf(lab), 'checkpoint');
 }
 
