@@ -325,9 +325,7 @@ const securityFlags = {
   'client-key-file': text('', 'Path to the private key for --client-cert-file.', {
     yaml: `${CLIENT}.client-key-file`,
   }),
-  'client-crl-file': text('', 'Path to the revocation list (CRL) for client certificates.', {
-    yaml: null,
-  }),
+  'client-crl-file': text('', 'Path to the revocation list (CRL) for client certificates.'),
   'client-cert-allowed-hostname': flag(
     textListOrOneKind,
     [],
@@ -400,9 +398,7 @@ const securityFlags = {
     yaml: `${PEER}.auto-tls`,
   }),
   'self-signed-cert-validity': uint(1, 'Years until generated certificates expire.'),
-  'peer-crl-file': text('', 'Path to the revocation list (CRL) for peer certificates.', {
-    yaml: null,
-  }),
+  'peer-crl-file': text('', 'Path to the revocation list (CRL) for peer certificates.'),
   'peer-skip-client-san-verification': bool(
     false,
     "Do not check a peer certificate's SANs against the peer's address.",
