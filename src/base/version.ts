@@ -49,6 +49,15 @@ export function lacksV2(version: string): boolean {
   return parsed !== null && compareMinor(parsed, { major: 3, minor: 6, patch: 0 }) >= 0;
 }
 
+/**
+ * Whether a cluster of this version may have a member older than etcd `3.minor`. That includes a
+ * cluster whose version is not set yet.
+ */
+export function isBefore(cluster: string, minor: number): boolean {
+  const version = parseVersion(cluster);
+  return version === null || compareMinor(version, { major: 3, minor, patch: 0 }) < 0;
+}
+
 /** Formats a cluster version. As in etcd, its patch number is always 0. */
 export function clusterVersionText({ major, minor }: Version): string {
   return `${major}.${minor}.0`;

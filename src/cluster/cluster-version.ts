@@ -18,6 +18,7 @@ import { hexId, type MemberId } from '../base/types.ts';
 import {
   clusterVersionText,
   compareMinor,
+  isBefore,
   MIN_CLUSTER_VERSION,
   oneMinorBelow,
   parseVersion,
@@ -340,6 +341,18 @@ export class ClusterVersion {
     const value = { memberId: replica.memberId, memberAttributes };
     if (form === 'v3') await replica.propose('clusterMemberAttrSet', value);
     else await replica.proposeEncoded('normal', (id) => encodeV2Attributes(id, value));
+  }
+
+  /**
+   * Whether entries must suit etcd 3.4, or `null` if that depends on a member that does not
+   * respond. A new cluster has no meaningful version until all its members have run, so the peers
+   * are asked.
+   */
+  async needsEtcd34Entries(): Promise<boolean | null> {
+    const { clusterVersion } = this.#deps.replica.view();
+    if (!isBefore(clusterVersion, 4)) return isBefore(clusterVersion, 5);
+    const form = formFor(await this.#pollVersions(VERSION_WAIT_MS));
+    return form === null ? null : form === 'v2';
   }
 
   #formNow(reported: ReportedVersions): RequestForm | null {

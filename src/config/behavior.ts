@@ -49,6 +49,8 @@ export interface Behavior {
   readonly hasLenientGateway: boolean;
   /** Whether a learner serves Patroni (compat.md, A58). */
   readonly servesPatroniAsLearner: boolean;
+  /** Whether a login with an empty password is always refused (compat.md, A70). */
+  readonly refusesEmptyPasswords: boolean;
 }
 
 function allSwitches(isOn: boolean): Behavior {
@@ -65,6 +67,7 @@ function allSwitches(isOn: boolean): Behavior {
     keepsOrder: isOn,
     hasLenientGateway: isOn,
     servesPatroniAsLearner: isOn,
+    refusesEmptyPasswords: isOn,
   };
 }
 

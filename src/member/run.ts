@@ -292,13 +292,6 @@ async function openParts(options: RunOptions): Promise<Parts> {
   });
   const { replica, size } = storage;
   const services = { ...runtimePorts, config, log, storage, auth, observation, peers: peerClient };
-  const served = createServices({
-    ...services,
-    isDamaged: options.isDamaged,
-    pacesWatches: options.pacesWatches ?? false,
-    socketClock: options.socketClock,
-  });
-  observation.observe({ replica, size, watch: served.services.watch, responses: served.responses });
   const clusterVersion = new ClusterVersion({
     replica,
     peers: peerClient,
@@ -307,6 +300,14 @@ async function openParts(options: RunOptions): Promise<Parts> {
     monotonic: clock.monotonic,
     log,
   });
+  const served = createServices({
+    ...services,
+    clusterVersion,
+    isDamaged: options.isDamaged,
+    pacesWatches: options.pacesWatches ?? false,
+    socketClock: options.socketClock,
+  });
+  observation.observe({ replica, size, watch: served.services.watch, responses: served.responses });
   const monitors = createMonitors({
     config,
     log,

@@ -7,6 +7,7 @@ import { ResponseMemory } from '../base/flow/response-memory.ts';
 import type { OrderPolicy } from '../base/order-policy.ts';
 import type { Clock, RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
+import type { ClusterVersion } from '../cluster/cluster-version.ts';
 import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
 import { createLeaderCalls } from '../cluster/leader-calls.ts';
 import { createPrimaryLeases, LeaseCheckpoints } from '../cluster/leases.ts';
@@ -66,6 +67,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly observation: Observation;
   readonly socketClock?: Clock | undefined;
   readonly peers: PeerCalls;
+  readonly clusterVersion: Pick<ClusterVersion, 'needsEtcd34Entries'>;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
@@ -138,7 +140,7 @@ export function createServices(options: ServiceOptions): MemberServices {
     serving,
     leaderTransfer,
   );
-  const auth = createAuth(serviceDeps, given.tokens, given.passwords);
+  const auth = createAuth(serviceDeps, given.tokens, given.passwords, options.clusterVersion);
   const concurrency = { ...behavior, kv, lease, hub: replica.view().hub, access, responses };
   const election = createElection(concurrency);
 

@@ -89,6 +89,7 @@ export interface ServiceOptions extends LoneOptions {
   readonly log?: Log;
   readonly orderPolicy?: OrderPolicy;
   readonly isDamaged?: () => boolean;
+  readonly needsEtcd34Entries?: boolean | null;
 }
 
 export interface OpenStream<Req, Res> {
@@ -112,6 +113,7 @@ export async function startServices(
     orderPolicy,
     log = silentLog(),
     isDamaged = () => false,
+    needsEtcd34Entries = false,
     ...options
   }: ServiceOptions = {},
   given: LoneReplica | null = null,
@@ -141,6 +143,7 @@ export async function startServices(
     isDamaged,
     orderPolicy,
     pacesWatches: true,
+    clusterVersion: { needsEtcd34Entries: async () => needsEtcd34Entries },
     peers: { ...NOBODY, ...peerCalls },
   });
   const { services, methods, backgroundTasks } = served;

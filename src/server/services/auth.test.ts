@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, vi } from 'vitest';
 import { putRequest } from '../../../test/support/put-request.ts';
 import { FakeCaller, type Services, startServices } from '../../../test/support/services.ts';
 import { Code, errors } from '../../base/errors.ts';
@@ -94,6 +94,50 @@ describe('logging in', () => {
     const again = await login('u', 'new');
     await run(auth.userDelete({ name: 'u' }, root));
     await expect(range('k', again)).rejects.toBe(errors.invalidAuthToken);
+  });
+});
+
+describe('the empty password', () => {
+  async function withEmptyPassword(options?: Parameters<typeof withUsers>[0]) {
+    await withUsers(options);
+    await addUser('empty', '', await login('root', 'secret'));
+  }
+
+  it('admits nobody, although it is the stored one', async () => {
+    await withEmptyPassword();
+    await expect(login('empty', '')).rejects.toBe(errors.authFailed);
+  });
+
+  it('admits its user if the member behaves as 3.7', async () => {
+    await withEmptyPassword({ settings: { extBehaveAs: '3.7' } });
+    await expect(login('empty', '')).resolves.toBeInstanceOf(FakeCaller);
+  });
+});
+
+describe('an entry that sets a password', () => {
+  async function proposedPasswords(needsEtcd34Entries: boolean | null) {
+    services = await startServices({ needsEtcd34Entries });
+    const propose = vi.spyOn(services.replica, 'propose');
+    await addUser('u', 'first');
+    await run(services.auth.userChangePassword({ name: 'u', password: 'new', hashedPassword: '' }));
+    return propose.mock.calls.map(([, request]) => (request as { password: string }).password);
+  }
+
+  it('has the plaintext only for etcd 3.4', async () => {
+    expect(await proposedPasswords(false)).toEqual(['', '']);
+    expect(await proposedPasswords(true)).toEqual(['first', 'new']);
+  });
+
+  it('has neither the plaintext nor the empty password if a member may run 3.4', async () => {
+    const digests = ['first', 'new'].map((password) => btoa(`hash of ${password}`));
+    expect(await proposedPasswords(null)).toEqual(digests);
+  });
+
+  it('is refused beside etcd 3.4 if the client gives only a hash', async () => {
+    await withUsers({ needsEtcd34Entries: true });
+    const change = { name: 'u', password: '', hashedPassword: btoa('hash of new') };
+    const changed = services.auth.userChangePassword(change, await login('root', 'secret'));
+    await expect(run(changed)).rejects.toBe(errors.notCapable);
   });
 });
 

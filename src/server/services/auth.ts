@@ -1,6 +1,7 @@
 /**
  * The Auth service: users, roles and login. Every request goes through Raft and is authorized when
- * applied. Passwords are hashed and compared here, so that no entry holds a plaintext password.
+ * applied. Passwords are hashed and compared here, so that no entry holds a plaintext password,
+ * unless etcd 3.4 needs it.
  *
  * Safety: an unknown user takes as long to reject as a wrong password. (etcd rejects it at once.)
  * This hides which users exist, except for `noPassword` users, who get a different error.
@@ -8,8 +9,11 @@
 
 import type { Passwords, TokenProvider } from '../../auth/token-provider.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
+import { isBefore } from '../../base/version.ts';
+import type { ClusterVersion } from '../../cluster/cluster-version.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Auth } from '../../codec/gen/methods.ts';
+import { behaviorOf } from '../../config/behavior.ts';
 import type { Log } from '../../log/log.ts';
 import type { CommandOf, Outcomes } from '../../replica/apply/entry.ts';
 import type { Caller } from '../calls/access.ts';
@@ -19,11 +23,19 @@ import { headerAt, type ServiceContext } from './context.ts';
 
 export type AuthService = Service<typeof Auth>;
 
+/** This much of the end of a hash in base64 is its digest, and is short enough for a password. */
+const HASH_DIGEST_CHARACTERS = 40;
+
 function logAuthFailure(log: Log, user: string, error: unknown): void {
   if (!(error instanceof EtcdError) || error === errors.authNotEnabled) return;
   // A cancelled call is not a failed login, because its password was never checked.
   if (error === errors.contextCanceled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
+}
+
+/** bcrypt repeats a password to fill 72 bytes, so one of NUL bytes equals the empty password. */
+function isEmpty(password: string): boolean {
+  return [...password.slice(0, 72)].every((character) => character === '\0');
 }
 
 type AuthKind = Exclude<Extract<keyof Outcomes, `auth${string}`>, 'authenticate'>;
@@ -32,8 +44,10 @@ export function createAuth(
   context: ServiceContext,
   tokens: TokenProvider,
   passwords: Passwords,
+  versions: Pick<ClusterVersion, 'needsEtcd34Entries'>,
 ): AuthService {
   const { replica, access, log } = context;
+  const { refusesEmptyPasswords } = behaviorOf(context.config);
   const header = (): ResponseHeader => headerAt(context);
 
   async function propose<C extends AuthKind>(
@@ -55,6 +69,19 @@ export function createAuth(
     return Buffer.from(await passwords.hash(password, caller)).toString('base64');
   }
 
+  /**
+   * Returns the `password` field for an entry that sets a password. Later releases ignore it beside
+   * a hash. etcd 3.4 ignores the hash, and would set the empty password if the field were empty.
+   */
+  async function passwordField(password: string, hashedPassword: string): Promise<string> {
+    const isNeeded = await versions.needsEtcd34Entries();
+    if (isNeeded === false) return '';
+    // Safety: if the member that is down does run 3.4, it gets a password that nobody can guess.
+    const field = isNeeded === null ? hashedPassword.slice(-HASH_DIGEST_CHARACTERS) : password;
+    if (field === '') throw errors.notCapable;
+    return field;
+  }
+
   /** Verifies the password, and returns the auth revision at which it was checked. */
   async function checkPassword(name: string, password: string, caller?: Caller): Promise<number> {
     const { auth } = access;
@@ -68,6 +95,11 @@ export function createAuth(
       if (user !== null) log.info('invalid password', { 'user-name': name });
       throw errors.authFailed;
     }
+    // A newer member may have given a user the empty password on members of etcd 3.4.
+    if (refusesEmptyPasswords && isEmpty(password)) {
+      log.warn('refused a user whose password is empty; set a password', { 'user-name': name });
+      throw errors.authFailed;
+    }
     return revision;
   }
 
@@ -76,6 +108,13 @@ export function createAuth(
     authDisable: headerOnlyHandler('authDisable'),
 
     async authStatus(request, caller) {
+      // etcd 3.4 crashes on an entry with this request.
+      if (isBefore(replica.view().clusterVersion, 5)) {
+        await access.identify(caller);
+        await replica.readBarrier(caller);
+        const { enabled, revision } = access.auth;
+        return { header: header(), enabled, authRevision: revision };
+      }
       const { enabled, revision } = await propose('authStatus', request, caller);
       return { header: header(), enabled, authRevision: revision };
     },
@@ -97,11 +136,12 @@ export function createAuth(
     },
 
     async userAdd(request, caller) {
-      const hashedPassword =
-        request.options?.noPassword === true
-          ? request.hashedPassword
-          : await hashed(request.password, caller);
-      await propose('authUserAdd', { ...request, password: '', hashedPassword }, caller);
+      const needsNone = request.options?.noPassword === true;
+      const hashedPassword = needsNone
+        ? request.hashedPassword
+        : await hashed(request.password, caller);
+      const password = needsNone ? '' : await passwordField(request.password, hashedPassword);
+      await propose('authUserAdd', { ...request, password, hashedPassword }, caller);
       return { header: header() };
     },
 
@@ -120,7 +160,11 @@ export function createAuth(
     // As in etcd, the client's own `hashedPassword` is used if `password` is empty.
     async userChangePassword({ name, password, hashedPassword: given }, caller) {
       const hashedPassword = password === '' ? given : await hashed(password, caller);
-      const command = { name, password: '', hashedPassword };
+      const command = {
+        name,
+        password: await passwordField(password, hashedPassword),
+        hashedPassword,
+      };
       await propose('authUserChangePassword', command, caller);
       return { header: header() };
     },

@@ -12,6 +12,7 @@ import type { Engine } from '../../base/ports.ts';
 import type { MemberId, Revision } from '../../base/types.ts';
 import {
   clusterVersionText,
+  isBefore,
   oneMinorBelow,
   parseVersion,
   SERVER_VERSION,
@@ -276,7 +277,8 @@ export function createDowngrade(context: Pick<ServiceContext, 'replica' | 'log'>
     await replica.readBarrier();
     const cluster = parseVersion(replica.view().clusterVersion);
     if (cluster === null) throw errors.clusterVersionUnavailable;
-    if (target !== clusterVersionText(oneMinorBelow(cluster))) {
+    // etcd 3.4 has no downgrades, and crashes on an entry that enables one.
+    if (target !== clusterVersionText(oneMinorBelow(cluster)) || isBefore(target, 4)) {
       throw errors.invalidDowngradeTargetVersion;
     }
     if (replica.view().downgradeInfo.enabled) throw errors.downgradeInProcess;
