@@ -3,7 +3,7 @@
 # shellcheck source=.ci/subjects.sh
 . .ci/subjects.sh
 
-PATRONI_VERSION=4.1.5
+PATRONI_VERSION=4.1.6
 PYTHON_VERSION=3.13
 CURRENT_PATRONI=$CACHE/etcd-node-patroni-$PATRONI_VERSION-python-$PYTHON_VERSION/bin
 KUBERNETES_VERSION=1.34.3

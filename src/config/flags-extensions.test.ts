@@ -23,7 +23,6 @@ describe('settings that etcd does not have', () => {
         extSpaceAlarmClearPercent: 0,
         extAuditLogPath: '',
         extUserRequestsPerSecond: 0,
-        extOpenMemberList: false,
         extGatewayCertAuth: false,
         extUi: false,
       },

@@ -533,16 +533,6 @@ export const extensionFlags = {
     0,
     'Rate limit per user, or per address for anonymous clients; 0 means unlimited.',
   ),
-  'ext-open-member-list': bool(
-    false,
-    'Allow listing members through the JSON API without a token, as etcd did before 3.6.10. ' +
-      'An older Patroni needs --ext-old-patroni instead.',
-  ),
-  'ext-old-patroni': bool(
-    false,
-    'Allow listing members and renewing any lease through the JSON API without a token. ' +
-      'Patroni needs this to use a password, before its releases 3.3.9, 4.0.8 and 4.1.1.',
-  ),
   'ext-gateway-cert-auth': bool(
     false,
     "With --client-cert-auth, a certificate's common name is the user in the JSON API too, as in " +

@@ -1,7 +1,7 @@
 /**
- * Flags of older etcd releases that systemd units, containers and test setups still pass. etcd 3.7
- * rejects them. We translate or ignore each with a warning, and reject only values that need a
- * removed feature.
+ * Flags of older releases, etcd's and ours, that systemd units, containers and test setups still
+ * pass. etcd 3.7 rejects them. We translate or ignore each with a warning, and reject only values
+ * that need a removed feature.
  */
 
 import type { FlagName } from './flags.ts';
@@ -40,6 +40,7 @@ function ignored(hint: string, isBool = false): RemovedFlag {
 }
 
 const proxyHint = 'the v2 proxy is not supported';
+const patroniHint = 'an older Patroni needs no setting';
 const discoveryHint = 'use --discovery-token and --discovery-endpoints';
 
 /** Flags that have lost their `experimental-` prefix. */
@@ -69,6 +70,8 @@ const graduatedBools: readonly FlagName[] = [
 
 export const removedFlags: ReadonlyMap<string, RemovedFlag> = new Map([
   ['experimental-enable-v2v3', ignored('use --enable-v2, which keeps v2 keys in their own store')],
+  ['ext-old-patroni', ignored(patroniHint, true)],
+  ['ext-open-member-list', ignored(patroniHint, true)],
   ['log-output', alias('log-outputs')],
   ['log-package-levels', ignored('use --log-level')],
   ['debug', { kind: 'switch', to: 'log-level', value: 'debug', isBool: true }],

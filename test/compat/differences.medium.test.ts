@@ -111,23 +111,3 @@ it('a member keeps its backend in a LevelDB directory where etcd has one bbolt f
   expect(await readdir(join(dataDir, 'member/snap/db'))).toContain('CURRENT');
   await rm(dataDir, { recursive: true });
 });
-
-it('the gateway lists members to unauthenticated callers only with --ext-open-member-list', async () => {
-  for (const extOpenMemberList of [false, true]) {
-    const locked = await startEtcd({ memory: true, extOpenMemberList });
-    const [origin = ''] = locked.clientUrls;
-    try {
-      await postText(origin, 'auth/user/add', { name: 'root', password: 'secret' });
-      await postText(origin, 'auth/role/add', { name: 'root' });
-      await postText(origin, 'auth/user/grant', { user: 'root', role: 'root' });
-      await postText(origin, 'auth/enable');
-      expect(await postText(origin, 'kv/range', { key: 'YQ==' })).toContain('user name is empty');
-      const nobody = await postText(origin, 'cluster/member/list');
-      expect(nobody).toContain(extOpenMemberList ? origin : 'user name is empty');
-      const stale = await postText(origin, 'cluster/member/list', {}, { token: 'none.1' });
-      expect(stale).toContain(extOpenMemberList ? origin : 'invalid auth token');
-    } finally {
-      await locked.close();
-    }
-  }
-});

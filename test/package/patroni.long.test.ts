@@ -7,7 +7,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { must } from '../../src/base/assert.ts';
-import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
 import { IS_FULL } from '../support/full.ts';
 import {
   goBackBySnapshot,
@@ -17,7 +16,6 @@ import {
   PREPARE_FOR_MANUAL,
   shareSnapshot,
 } from './debian-procedures.ts';
-import { run } from './installation.ts';
 import { APT, buildDebVariant, NEXT_VERSION } from './package-files.ts';
 import { PatroniPrimary } from './patroni-primary.ts';
 import { buildPackages } from './staged.ts';
@@ -32,7 +30,6 @@ const STORY = { timeout: 1_200_000 };
 const TOKEN_SECONDS = 5;
 const DATA = '/var/lib/etcd/default';
 const DEMOTION = /demot(ed|ing) self/i;
-const HINT = 'needs --ext-old-patroni';
 
 type Form = 'variables' | 'a configuration file';
 
@@ -55,7 +52,7 @@ afterEach(() => network[Symbol.asyncDispose]());
 
 const onAll = (script: string) => Promise.all(hosts.map((host) => host.sh(script)));
 
-async function configure(host: Host, form: Form, more: object): Promise<void> {
+async function configure(host: Host, form: Form): Promise<void> {
   const settings = {
     name: host.name,
     'data-dir': DATA,
@@ -66,7 +63,6 @@ async function configure(host: Host, form: Form, more: object): Promise<void> {
     'initial-cluster': initialClusterOf(hosts),
     'auth-token-ttl': TOKEN_SECONDS,
     'bcrypt-cost': 4,
-    ...more,
   };
   if (form === 'variables') {
     const lines = Object.entries(settings).map(
@@ -80,10 +76,10 @@ async function configure(host: Host, form: Form, more: object): Promise<void> {
   await host.write('/etc/default/etcd', 'ETCD_CONFIG_FILE=/etc/etcd/etcd.conf.yml');
 }
 
-async function startDebianCluster(form: Form, more: object): Promise<void> {
+async function startDebianCluster(form: Form): Promise<void> {
   await onAll(`${PREPARE_FOR_MANUAL}
     ${APT} install ${DEBIAN_ETCD}; systemctl stop etcd; rm -r ${DATA}`);
-  for (const host of hosts) await configure(host, form, more);
+  for (const host of hosts) await configure(host, form);
   await onAll('systemctl start etcd');
   for (const host of hosts) {
     await expect.poll(() => host.sh('curl -s 127.0.0.1:2379/version')).toContain('cluster":"3.4');
@@ -155,8 +151,7 @@ it.for(CASES)(
   '%s has a primary after a swap, an upgrade, a restore and the way back, with %s',
   STORY,
   async ([program, form]) => {
-    const isOld = needsOlderEtcd((await run([program, '--version'])).replace(/[^\d.]/g, ''));
-    await startDebianCluster(form, isOld ? { 'ext-old-patroni': true } : {});
+    await startDebianCluster(form);
     await using patroni = await PatroniPrimary.start(network, program, hosts);
 
     const rolling = { swap: manual('./etcd_*.deb'), upgrade: `${APT} install /srv/next.deb` };
@@ -167,7 +162,6 @@ it.for(CASES)(
       }
       await expectToSurviveLoss(patroni, name);
     }
-    for (const host of hosts) expect(await host.journal()).not.toContain(HINT);
     expect(patroni.log).not.toMatch(DEMOTION);
 
     await restore();
@@ -176,21 +170,5 @@ it.for(CASES)(
     await goBackBySnapshot(hosts);
     await resume(patroni);
     await expectToSurviveLoss(patroni, 'way back');
-  },
-);
-
-it(
-  "Debian's Patroni demotes its primary without --ext-old-patroni, which the log names first",
-  STORY,
-  async () => {
-    await startDebianCluster('variables', { 'ext-open-member-list': true });
-    for (const host of hosts) await host.sh(`${LOGIN}; ${manual('./etcd_*.deb')}`);
-    await using patroni = await PatroniPrimary.start(network, DEBIAN_PATRONI, hosts);
-    await patroni.takesWrites();
-    expect((await Promise.all(hosts.map((host) => host.journal()))).join()).toContain(HINT);
-    expect(patroni.log).not.toMatch(DEMOTION);
-    await freezeMemberOf(patroni);
-    await expect.poll(() => patroni.log, { timeout: 60_000 }).toMatch(DEMOTION);
-    expect(patroni.log).toContain('invalid auth token');
   },
 );

@@ -104,7 +104,6 @@ describe('a cluster of Debian’s etcd-server', () => {
         ETCD_ADVERTISE_CLIENT_URLS=http://${host.ip}:2379
         ETCD_INITIAL_ADVERTISE_PEER_URLS=http://${host.ip}:2380
         ETCD_INITIAL_CLUSTER=${hosts.map(({ name, ip }) => `${name}=http://${ip}:2380`)}
-        ETCD_EXT_OLD_PATRONI=true
         DAEMON_ARGS="--listen-peer-urls http://${host.ip}:2380"`;
       await host.write('/etc/default/etcd', settings);
     }

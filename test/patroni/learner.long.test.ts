@@ -1,8 +1,6 @@
 // Real Patroni keeps its primary on a cluster that has a learner. Needs root, to run as `postgres`.
-import { execFileSync } from 'node:child_process';
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { runCommand } from '../support/command.ts';
 import { PATRONI_USER, ROOT_USER, startVoters } from '../support/learner-cluster.ts';
@@ -10,8 +8,6 @@ import { LEADS, startPatroni } from '../support/patroni-node.ts';
 import type { Server } from '../support/server.ts';
 import { until } from '../support/until.ts';
 
-const VERSION = `${execFileSync(process.env['PATRONI'] ?? 'patroni', ['--version'])}`;
-const FLAGS = needsOlderEtcd(VERSION.replace('patroni', '').trim()) ? ['--ext-old-patroni'] : [];
 const LOGIN = { username: PATRONI_USER.name, password: PATRONI_USER.password };
 const TIMING = { ttl: 30, loop_wait: 1, retry_timeout: 10 };
 /** With four members, Patroni waits 8 s for each, which is longer than their request timeout. */
@@ -47,7 +43,7 @@ async function startPrimary(etcd: Etcd, dcs: object, timing = TIMING) {
 it.each(['promote', 'replace'])(
   'the primary stays while a learner is added, each voter restarts, and `member %s` runs',
   async (command) => {
-    const etcd = await startVoters(3, FLAGS);
+    const etcd = await startVoters(3);
     const { cluster, voters, first, learner } = etcd;
     await etcd.enableAuth();
     const node = await startPrimary(etcd, { etcd3: { hosts: voters.map(etcd.hostOf), ...LOGIN } });
@@ -88,7 +84,7 @@ it.each(['promote', 'replace'])(
 );
 
 it('Patroni and patronictl start and work if they reach only a learner', async () => {
-  const etcd = await startVoters(1, FLAGS);
+  const etcd = await startVoters(1);
   await etcd.enableAuth();
   await etcd.addLearner();
   etcd.reachOnly([etcd.learner]);
@@ -109,7 +105,7 @@ it.each([
 ] as const)(
   'Patroni with `%s:` leaves a learner after %s, with %j',
   async (section, fault, timing) => {
-    const etcd = await startVoters(3, ['--enable-v2', ...FLAGS]);
+    const etcd = await startVoters(3, ['--enable-v2']);
     const { voters, learner } = etcd;
     if (section === 'etcd3') await etcd.enableAuth();
     await etcd.addLearner();

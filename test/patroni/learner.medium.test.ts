@@ -66,7 +66,8 @@ it("Patroni's User-Agent opens no key and no other call", async () => {
   const call = (path: string, body: object, given: string) =>
     outcomeOf(post(learner, path, body, { headers, token: given }));
 
-  for (const [path, body] of CALLS) {
+  // old-patroni.medium.test.ts has the two calls that an older Patroni makes without a token.
+  for (const [path, body] of CALLS.filter(([path]) => !/list|keepalive/.test(path))) {
     expect(await call(path, body, ''), path).toContain('user name is empty');
     expect(await call(path, body, 'forged.1'), path).toContain('invalid auth token');
   }
@@ -89,9 +90,9 @@ it("Patroni's User-Agent opens no key and no other call", async () => {
   expect(await call('auth/authenticate', wrong, '')).toContain('authentication failed');
 
   const authorization = `Basic ${btoa(`${PATRONI_USER.name}:${PATRONI_USER.password}`)}`;
-  expect(await v2(learner, 'machines')).toContain('Insufficient credentials');
-  expect(await v2(learner, 'machines', { headers: { ...headers, authorization } })).toMatch(
-    /^http/,
+  expect(await v2(learner, 'members')).toContain('Insufficient credentials');
+  expect(await v2(learner, 'members', { headers: { ...headers, authorization } })).toContain(
+    'peerURLs',
   );
 });
 

@@ -37,7 +37,7 @@ start() (
     --cert-file "$TLS/member.crt" --key-file "$TLS/member.key" \
     --trusted-ca-file "$TLS/ca.crt" --client-cert-auth \
     --peer-cert-file "$TLS/member.crt" --peer-key-file "$TLS/member.key" \
-    --peer-trusted-ca-file "$TLS/ca.crt" --peer-client-cert-auth --ext-open-member-list \
+    --peer-trusted-ca-file "$TLS/ca.crt" --peer-client-cert-auth \
     ${JOIN:+--ext-join "$ENDPOINTS" $login} $ETCD_EXTRA >>"$LAB/etcd-$1.log" 2>&1 </dev/null &
   echo $! >"$LAB/etcd-$1.pid"
 )

@@ -56,7 +56,6 @@ heartbeat-interval: 100
 quota-backend-bytes: 8589934592
 auto-compaction-mode: periodic
 auto-compaction-retention: "24h"
-ext-open-member-list: true
 client-transport-security: {cert-file: $TLS/etcd-$1.crt, key-file: $TLS/etcd-$1.key, trusted-ca-file: $TLS/ca.crt}
 peer-transport-security: {cert-file: $TLS/etcd-$1.crt, key-file: $TLS/etcd-$1.key, trusted-ca-file: $TLS/ca.crt}
 YML

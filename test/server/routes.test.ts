@@ -28,6 +28,7 @@ const ROWS: readonly (readonly [string, Partial<Record<Port, number>>, string?])
   ['POST /v3alpha/kv/deleterange', { client: 400 }, RANGE],
   ['GET /v3', { client: 307 }],
   ['GET /v2/keys?recursive=true', { client: 200 }],
+  ['GET /v2/machines', { client: 200 }],
   ['GET /ui/', {}],
   ['GET /version', { client: 200, peer: 200 }],
   ['GET /debug/vars', { client: 200 }],
@@ -235,7 +236,7 @@ describe('while v3 authentication is enabled,', () => {
   const USER = [{ auth: 'user:user' }, { agent: AGENTS.user }];
   const ROOT = [{ auth: 'root:root' }, { agent: AGENTS.root }];
 
-  it.each(['members', 'members/leader', 'machines', 'stats/self', 'stats/leader'])(
+  it.each(['members', 'members/leader', 'stats/self', 'stats/leader'])(
     'GET /v2/%s needs a v3 user',
     async (path) => {
       for (const sent of NO_USER)

@@ -152,7 +152,7 @@ it('the v2 members API enforces v3 authentication, whether or not v2 authenticat
   ] as const) {
     await post(urlOf(etcd), `auth/${path}`, body);
   }
-  for (const line of ['GET /members', 'GET /members/leader', 'GET /machines', 'GET /stats/self']) {
+  for (const line of ['GET /members', 'GET /members/leader', 'GET /stats/self']) {
     expect((await send(etcd, line)).status, line).toBe(401);
     expect((await send(etcd, line, { auth: 'user:u' })).status, line).toBe(200);
   }

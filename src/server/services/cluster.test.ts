@@ -32,8 +32,6 @@ const header = (): ResponseHeader => ({
 });
 
 let promotions: string[];
-let config: { extOpenMemberList: boolean };
-let lines: readonly Record<string, unknown>[];
 
 beforeEach(async () => {
   promotions = [];
@@ -56,12 +54,9 @@ beforeEach(async () => {
     applied: 1,
     whenApplied: () => Promise.reject(errors.timeoutWaitAppliedIndex),
   };
-  const recorded = recordedLog();
-  ({ lines } = recorded);
-  const { log } = recorded;
-  config = { extOpenMemberList: false };
+  const { log } = recordedLog();
   const basis = {
-    config,
+    config: { extBehaveAs: 'etcd-node' },
     clock,
     log,
     replica,
@@ -154,7 +149,7 @@ describe('MemberList', () => {
     expect(barriers).toBe(1);
   });
 
-  it('needs a user with auth on, except on the gateway with --ext-open-member-list', async () => {
+  it('needs a user with auth on, on the gateway too', async () => {
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
     auth.grantRole('root', 'root');
     auth.enable();
@@ -164,29 +159,7 @@ describe('MemberList', () => {
     await expect(ask(gateway)).rejects.toBe(errors.userEmpty);
     gateway.headers.set('authorization', 'none.1');
     await expect(ask(gateway)).rejects.toBe(errors.invalidAuthToken);
-    config.extOpenMemberList = true;
-    expect((await ask(gateway)).members).toHaveLength(4);
-    await expect(ask(new FakeCaller())).rejects.toBe(errors.userEmpty);
   });
-
-  it.each([
-    ['3.0.2', '', 1],
-    ['3.0.2', 'root', 0],
-    ['4.1.5', '', 0],
-  ])(
-    'for Patroni %s with the common name "%s" logs %i hints',
-    async (version, commonName, count) => {
-      auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
-      auth.grantRole('root', 'root');
-      auth.enable();
-      const caller = Object.assign(new FakeCaller(), { overGateway: true, commonName });
-      caller.headers.set('grpcgateway-user-agent', `Patroni/${version}`);
-      await Promise.allSettled(
-        [1, 2].map(() => service.memberList({ linearizable: false }, caller)),
-      );
-      expect(lines.filter(({ msg }) => /--ext-old-patroni/.test(`${msg}`))).toHaveLength(count);
-    },
-  );
 });
 
 describe('a learner promotion', () => {

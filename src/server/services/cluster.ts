@@ -11,7 +11,7 @@ import type { Member } from '../../replica/apply/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
-import { oldPatroniHint } from './old-patroni-hint.ts';
+import { oldPatroniLacksLogin } from './old-patroni.ts';
 
 /** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
 export interface PromotePeers {
@@ -32,6 +32,8 @@ export type ClusterService = Service<typeof Cluster>;
 /** A removed member exits after a second, so its response must leave before then. */
 const SURVIVOR_FLUSH_MS = 500;
 
+const UNNAMED = { id: 0n as MemberId, name: '', peerUrls: [], isLearner: false };
+
 export function createCluster(
   context: ServiceContext,
   changes: MemberChanges,
@@ -39,7 +41,6 @@ export function createCluster(
   peers: PromotePeers,
 ): ClusterService {
   const { config, clock, replica, access, observation } = context;
-  const hint = oldPatroniHint(context);
   const list = (): readonly Member[] => replica.view().members.list();
   const responseOf = (members: readonly ClusterMember[] = list()) => ({
     // As in etcd, the response headers of this service carry no revision.
@@ -84,9 +85,12 @@ export function createCluster(
 
     async memberList({ linearizable }, caller) {
       if (linearizable) await replica.readBarrier(caller);
-      hint(caller);
-      const isOpen = caller?.overGateway && (config.extOpenMemberList || config.extOldPatroni);
-      if (!isOpen) await access.requireUser(caller);
+      try {
+        await access.requireUser(caller);
+      } catch (error) {
+        if (!oldPatroniLacksLogin(config, caller, error)) throw error;
+        return responseOf(list().map(({ clientUrls }) => ({ ...UNNAMED, clientUrls })));
+      }
       return responseOf();
     },
 

@@ -29,7 +29,7 @@ import type { Caller } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { headerAt, type ServiceContext } from './context.ts';
 import { KeepAliveStream } from './lease-stream.ts';
-import { oldPatroniHint } from './old-patroni-hint.ts';
+import { isOldPatroni, oldPatroniLacksLogin } from './old-patroni.ts';
 
 /** Forwards lease requests to the leader. Both methods may reject with `leaseNotFound`. */
 export interface LeasePeers {
@@ -63,7 +63,7 @@ const FINAL_ERRORS = [errors.leaseNotFound, errors.tooManyRequests, errors.conte
 export function createLease(
   context: Pick<
     ServiceContext,
-    'config' | 'log' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'orderPolicy'
+    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access' | 'orderPolicy'
   >,
   primary: PrimaryLeases,
   callLeader: CallLeader,
@@ -72,7 +72,6 @@ export function createLease(
   const { config, clock, yieldToLoop, replica, access, space, orderPolicy } = context;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
   const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
-  const hint = oldPatroniHint(context);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
   const width = behaviorOf(config).overlapsRenewals ? limits.forwardedRenewalsMax : 1;
   // The queues are separate, so that no number of TTL requests can delay a renewal.
@@ -111,14 +110,6 @@ export function createLease(
 
   function needsConfirmation(): boolean {
     return stalls !== confirmedStall || clock.monotonic() - tickedMs >= stallMsMax;
-  }
-
-  function checkRenewal(id: LeaseId, caller: Caller | undefined): Promise<void> {
-    const isOpen = config.extOldPatroni && caller?.overGateway;
-    if (!isOpen) return checkLeases(context, caller, 'write', () => [leaseOf(id)]);
-    // The lookup keeps a valid token from expiring, which would cost its client another login.
-    access.nameOf(caller);
-    return Promise.resolve();
   }
 
   async function renewLocally(
@@ -165,6 +156,11 @@ export function createLease(
       // Choose the ID before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.requireUser(caller);
+      // Before 3.2, Patroni does not replace a JWT that a change of users or roles has outdated. It
+      // would get this lease, fail to move its keys to it, and lose them with the old one.
+      if (access.enabled && who.revision < access.auth.revision && isOldPatroni(config, caller)) {
+        throw errors.invalidAuthToken;
+      }
       // In etcd, another grant can overtake this one between the choice of the ID and the proposal.
       // The order policy imitates that with a random delay.
       if (orderPolicy && caller?.keepsOrder !== true) await orderPolicy.moment('call');
@@ -191,23 +187,30 @@ export function createLease(
     },
 
     async renew({ id }, caller, arrivedMs = clock.monotonic()) {
-      hint(caller);
-      const check = () => checkRenewal(id, caller);
+      const check = () => checkLeases(context, caller, 'write', () => [leaseOf(id)]);
       // As in etcd, take the header before renewing, so that its revision cannot exceed that of a
       // concurrent revocation.
       const before = header();
-      if (replica.lead === replica.memberId) await ensureLeadership(id, check);
-      // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
-      if (replica.lead !== replica.memberId) await check();
-      const ttl = await callLeader({
-        runLocal: () => renewLocally(id, check, arrivedMs),
-        notLeaderError: errors.notPrimaryLessor,
-        forward: (url, signal) =>
-          inTurn(renewals, { id, caller, signal }, () => peers.leaseKeepAlive(url, id, signal)),
-        finalErrors: FINAL_ERRORS,
-        caller,
-      }).catch(missingAs(0));
-      return { header: before, id, ttl };
+      try {
+        if (replica.lead === replica.memberId) await ensureLeadership(id, check);
+        // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
+        if (replica.lead !== replica.memberId) await check();
+        const ttl = await callLeader({
+          runLocal: () => renewLocally(id, check, arrivedMs),
+          notLeaderError: errors.notPrimaryLessor,
+          forward: (url, signal) =>
+            inTurn(renewals, { id, caller, signal }, () => peers.leaseKeepAlive(url, id, signal)),
+          finalErrors: FINAL_ERRORS,
+          caller,
+        }).catch(missingAs(0));
+        return { header: before, id, ttl };
+      } catch (error) {
+        if (!oldPatroniLacksLogin(config, caller, error)) throw error;
+        // Nothing was renewed. Told that its lease is gone, Patroni logs in and moves its keys to a
+        // new one. It does not retry that login, so it is told only once there is a quorum.
+        await replica.readBarrier(caller);
+        return { header: before, id, ttl: 0 };
+      }
     },
 
     async leaseTimeToLive({ id, keys }, caller) {

@@ -1,6 +1,6 @@
 /**
- * Serves `/v2/members` and `/v2/machines`. Both call the v3 Cluster service, so v3 auth applies as
- * it does over gRPC. A change also needs the v2 root role while v2 auth is enabled.
+ * Serves `/v2/members` and `/v2/machines`. The first calls the v3 Cluster service, so v3 auth
+ * applies as it does over gRPC. A change also needs the v2 root role while v2 auth is enabled.
  */
 
 import { assert, must } from '../../base/assert.ts';
@@ -33,8 +33,12 @@ import {
 } from './call.ts';
 import type { Context } from './context.ts';
 
-export async function serveMachines(context: Context, call: Call): Promise<void> {
-  const urls = (await listMembers(context, call)).flatMap(({ clientUrls }) => clientUrls);
+/** The client URLs need no v3 user, because Patroni's `etcd:` section has none. */
+export function serveMachines({ replica }: Context, call: Call): void {
+  const urls = replica
+    .view()
+    .members.list()
+    .flatMap(({ clientUrls }) => clientUrls);
   respond(call, 200, ['Content-Type', TEXT_TYPE], urls.sort().join(', '));
 }
 
@@ -66,8 +70,8 @@ export async function serveMembers(
 
 /** Returns the cluster's members. Rejects if v3 auth does not allow the caller to list them. */
 export async function listMembers(context: Context, call: Call): Promise<readonly Member[]> {
-  const { replica, config } = context;
-  if (replica.view().auth.enabled && !config.extOpenMemberList && !config.extOldPatroni) {
+  const { replica } = context;
+  if (replica.view().auth.enabled) {
     await callV3(
       context,
       call,
@@ -138,10 +142,7 @@ async function callV3(
     if (error === errors.peerUrlExist) throw new HttpError(409, 'membership: peerURL exists');
     if (error === errors.memberExist) throw new HttpError(409, 'membership: ID exists');
     if (!isAuthError(error)) throw error;
-    const needed =
-      name === 'MemberList'
-        ? 'a v3 user, or --ext-open-member-list'
-        : 'a v3 user with the root role';
+    const needed = name === 'MemberList' ? 'a v3 user' : 'a v3 user with the root role';
     throw new HttpError(
       401,
       `Insufficient credentials: v3 auth is enabled, so this needs ${needed}`,

@@ -9,7 +9,7 @@ import { vi } from 'vitest';
 import type * as api from '../../../src/index.ts';
 import { systemClock } from '../../../src/platform/clock.ts';
 import { freeUrl } from '../../support/member-flags.ts';
-import { mustPost, post, postJson } from '../../support/post.ts';
+import { mustPost, post } from '../../support/post.ts';
 import { until } from '../../support/until.ts';
 import { effect, mediumEffect, noEffect, type Table, testedIn } from './entry.ts';
 import { newDirectory, onMember } from './members.ts';
@@ -84,22 +84,6 @@ async function mayPingEveryMinute(etcd: api.Etcd): Promise<boolean> {
 }
 
 /** Observes which requests need no token while authentication is on. */
-const openRequests = onMember(
-  async (etcd) => {
-    await etcd.client.rpc.leaseGrant({ id: 7n, ttl: 60 });
-    await etcd.client.put('key', '', { lease: 7n });
-    const isOpen = {
-      members: (await post(etcd, 'cluster/member/list')).ok,
-      'v2 members': (await fetch(`${etcd.clientUrls[0]}/v2/members`)).ok,
-      renewal: 'result' in (await postJson(etcd, 'lease/keepalive', { ID: 7 })),
-      range: (await post(etcd, 'kv/range', KEY)).ok,
-      revocation: (await post(etcd, 'lease/revoke', { ID: 7 })).ok,
-    };
-    return Object.entries(isOpen).flatMap(([name, open]) => (open ? name : []));
-  },
-  { auth: true, enableV2: true },
-);
-
 export const clientSettings = {
   'listen-client-urls': listensFor('/version'),
   'listen-client-http-urls': listensFor('/version'),
@@ -238,12 +222,6 @@ export const clientSettings = {
     }),
     [4, '04'],
     [5, '05'],
-  ),
-  'ext-open-member-list': effect(openRequests, [false, []], [true, ['members', 'v2 members']]),
-  'ext-old-patroni': effect(
-    openRequests,
-    [false, []],
-    [true, ['members', 'v2 members', 'renewal']],
   ),
   'ext-user-requests-per-second': testedIn(
     'src/server/calls/user-limits.test.ts',
