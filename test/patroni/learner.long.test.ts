@@ -1,7 +1,9 @@
 // Real Patroni keeps its primary on a cluster that has a learner. Needs root, to run as `postgres`.
-import { expect, it } from 'vitest';
+import { createServer, type RequestListener, request } from 'node:http';
+import { expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
+import { listening } from '../server/settings/sockets.ts';
 import { runCommand } from '../support/command.ts';
 import { PATRONI_USER, ROOT_USER, startVoters } from '../support/learner-cluster.ts';
 import { LEADS, startPatroni } from '../support/patroni-node.ts';
@@ -137,3 +139,29 @@ it.each(['member add', '--ext-join'] as const)(
     expect(etcd.hasSnapshot()).toBe(false);
   },
 );
+
+it('Patroni keeps its primary behind an HTTP proxy that also has a joining member', async () => {
+  const etcd = await startVoters(1);
+  await etcd.beginJoin('--ext-join');
+  // The proxy takes the members in turn, and makes a 502 of a connection without a response.
+  let members = [etcd.first];
+  let turn = 0;
+  const forward: RequestListener = (incoming, response) => {
+    const { method, url, headers } = incoming;
+    const target = `${members[turn++ % members.length]?.url}${url}`;
+    const sent = request(target, { method, headers, agent: false }, (received) => {
+      response.writeHead(received.statusCode ?? 502, received.headers);
+      received.on('error', () => response.destroy()).pipe(response);
+    });
+    sent.on('error', () => response.headersSent || response.writeHead(502).end());
+    incoming.pipe(sent);
+  };
+  const proxy = await listening(createServer(forward));
+  onTestFinished(() => proxy[Symbol.dispose]());
+  const node = await startPrimary(etcd, { etcd3: { hosts: [proxy.address], use_proxies: true } });
+  members = [etcd.first, etcd.learner];
+  await node.keepsLeading();
+  await node.keepsLeading();
+  expect(node.patroni.log).toContain(`${proxy.address} failed`);
+  expect(etcd.hasSnapshot()).toBe(false);
+});

@@ -4,7 +4,8 @@ import { PATRONI_USER, startVoters } from '../support/learner-cluster.ts';
 import { mustPost, post, postText } from '../support/post.ts';
 import type { Server } from '../support/server.ts';
 
-const headers = { 'user-agent': 'Patroni/3.0.2 Python/3.11.2 Linux' };
+const agent = (version: string) => ({ 'user-agent': `Patroni/${version} Python/3.11.2 Linux` });
+const headers = agent('3.0.2');
 const LEASE = { ID: 7, TTL: 600 };
 const LEADER = { key: btoa('/service/leader') };
 const READ = { ...LEADER, serializable: true };
@@ -28,10 +29,10 @@ async function withLearner(...flags: string[]) {
   return etcd;
 }
 
-/** The first part of a response, or 'closed' if the member closes the connection instead. */
+/** The first part of a response, or 'closed' if the connection closes before its 503 has ended. */
 async function outcomeOf(sent: Promise<Response>): Promise<string> {
-  const response = await sent.catch(() => null);
-  if (response === null) return 'closed';
+  const response = await sent;
+  if (response.status === 503) return response.text().catch(() => 'closed');
   for await (const part of response.body ?? []) return Buffer.from(part).toString();
   return '';
 }
@@ -112,6 +113,7 @@ it.each(['cutOff', 'fallBehind'] as const)(
     await elect('new');
     expect(await postText(learner, 'kv/range', READ)).toContain(btoa('old'));
 
+    const current = postText(learner, 'kv/range', READ, { headers: agent('4.0.6') });
     const outcomes = await Promise.all([
       watched,
       ...CALLS.map(([path, body]) => outcomeOf(post(learner, path, body, { headers }))),
@@ -120,6 +122,7 @@ it.each(['cutOff', 'fallBehind'] as const)(
       v2(learner, 'keys/leader'),
       v2(learner, 'machines'),
     ]);
+    expect(await current).toContain('"code":14');
     expect(outcomes).toEqual(outcomes.map(() => 'closed'));
     expect(await outcomeOf(fetch(`${learner.url}/version`, { headers }))).toContain('etcdcluster');
     expect(etcd.hasSnapshot()).toBe(false);
@@ -142,7 +145,7 @@ it('a learner that catches up in time responds, and drops a write that Patroni h
   const signal = AbortSignal.timeout(1500);
   await Promise.all([
     expect(post(learner, 'kv/put', late, { headers, signal })).rejects.toThrow('timeout'),
-    expect(v2(learner, 'keys/late?value=1', { method: 'PUT', signal })).resolves.toBe('closed'),
+    expect(v2(learner, 'keys/late?value=1', { method: 'PUT', signal })).rejects.toThrow('timeout'),
   ]);
   heal();
   expect(await read).toContain(btoa('new'));
@@ -159,16 +162,20 @@ it('a learner that catches up in time responds, and drops a write that Patroni h
   expect(events).toContain(btoa('new'));
 });
 
-it('a learner that is still joining closes the connections of an older Patroni, and tells others why', async () => {
+it('a learner that is still joining cuts its 503 short for a Patroni that would otherwise stay', async () => {
   const { learner, beginJoin } = await startVoters(1);
   await beginJoin('--ext-join');
   for (const [path, body] of CALLS) {
-    expect(await outcomeOf(post(learner, path, body, { headers })), path).toBe('closed');
-    for (const other of [{}, { 'user-agent': 'Patroni/4.1.5 Python/3.13.1 Linux' }]) {
-      const outcome = await outcomeOf(post(learner, path, body, { headers: other }));
-      expect(outcome, path).toContain('member is joining');
+    const outcomeFor = (headers: Record<string, string>) =>
+      outcomeOf(post(learner, path, body, { headers }));
+    for (const older of ['3.0.2', '3.3.6', '4.0.5'].map(agent)) {
+      expect(await outcomeFor(older), path).toBe('closed');
+    }
+    for (const other of [{}, ...['3.3.7', '4.0.6', '4.1.0'].map(agent)]) {
+      expect(await outcomeFor(other), path).toContain('member is joining');
     }
   }
-  const version = await outcomeOf(fetch(`${learner.url}/version`, { headers }));
-  expect(version).toContain('member is joining');
+  const version = (init = {}) => outcomeOf(fetch(`${learner.url}/version`, init));
+  expect(await version()).toContain('member is joining');
+  expect(await version({ headers })).toContain('"etcdcluster":"3.4.0"');
 });

@@ -1,27 +1,19 @@
 /**
  * The HTTP server that answers on the client ports while the member rebuilds its backend or joins
  * its cluster. `/metrics` and `/livez` work as usual. `/health` and all other paths return 503,
- * except that an older Patroni's calls are disconnected.
+ * and Patroni is sent on to another member.
  */
 
-import { createServer, type IncomingMessage, type Server } from 'node:http';
+import { createServer, type Server } from 'node:http';
 import { Code } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { isOlder, patroniVersionOf } from '../../base/patroni-version.ts';
 import { CONTENT_TYPE } from '../../metrics/prom-registry.ts';
 import { STORAGE_DAMAGED } from '../../server/http/health.ts';
-import { isPatroniCall } from '../../server/http/patroni-on-learner.ts';
+import { versionText } from '../../server/http/http.ts';
+import { isPatroni, turnPatroniAway, versionForPatroni } from '../../server/http/patroni.ts';
 
 const REPAIRING = { error: 'etcdserver: member is repairing its storage', reason: STORAGE_DAMAGED };
 const JOINING = { error: 'etcdserver: member is joining its cluster', reason: 'JOINING' };
-
-/**
- * Whether the caller may be a Patroni that retries a 503 on the same member until it demotes its
- * primary. 4.1.5 is known to move on, and needs the 503 behind an HTTP proxy, which would turn a
- * closed connection into a 502.
- */
-const wouldRetryHere = (request: IncomingMessage): boolean =>
-  isPatroniCall(request) && isOlder(patroniVersionOf(request.headers['user-agent']) ?? '', '4.1.5');
 
 export function createRepairStatus(renderMetrics: () => Promise<string>, why?: 'joining'): Server {
   const { error, reason } = why === 'joining' ? JOINING : REPAIRING;
@@ -42,7 +34,9 @@ export function createRepairStatus(renderMetrics: () => Promise<string>, why?: '
       // have to begin its repair or its join again.
       send(200, 'text/plain; charset=utf-8', 'ok\n');
     } else if (path === '/health') fail({ health: 'false', reason });
-    else if (wouldRetryHere(request)) response.destroy();
-    else fail({ error, code: Code.UNAVAILABLE, message: error });
+    else if (!isPatroni(request)) fail({ error, code: Code.UNAVAILABLE, message: error });
+    // A Patroni that starts with `use_proxies` exits if it cannot read the version.
+    else if (path === '/version') send(200, 'application/json', versionText(versionForPatroni('')));
+    else turnPatroniAway({ request, response }, error);
   });
 }

@@ -28,6 +28,7 @@ import {
   JSON_TYPE,
 } from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
+import { isPatroni, versionForPatroni } from './patroni.ts';
 import { isPatroniCall, type Learner, serveOnLearner } from './patroni-on-learner.ts';
 import { adaptExchange } from './plain-http2.ts';
 import { WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
@@ -234,11 +235,7 @@ const COMMON_NAME_REFUSED =
   'CommonName of client sending a request against gateway will be ignored and ' +
   'not used as expected\n';
 
-/**
- * The prefixes of the gateway's paths. As in etcd, the legacy /v3beta/ still works. Patroni uses
- * /v3alpha/ if the cluster version is 3.0.0, which it is until every initial member has run once.
- * It keeps that prefix for minutes after the version has risen, so we serve it at any version.
- */
+/** As in etcd, the legacy /v3beta/ still works. Clients of etcd 3.2 and 3.3 use /v3alpha/. */
 function gatewayPrefix({ isStrict }: HttpDeps): RegExp {
   return isStrict ? /^\/v3(beta)?\// : /^\/v3(alpha|beta)?\//;
 }
@@ -413,7 +410,10 @@ function versionEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
     async respond(_query, exchange) {
-      respond(exchange, 200, ['Content-Type', JSON_TYPE], versionText(deps.clusterVersion()));
+      const version = deps.clusterVersion();
+      const isRaised = !deps.isStrict && isPatroni(exchange.request);
+      const text = versionText(isRaised ? versionForPatroni(version) : version);
+      respond(exchange, 200, ['Content-Type', JSON_TYPE], text);
     },
   };
 }

@@ -7,10 +7,10 @@
  * would accept: Patroni changes its member only when a request fails.
  */
 
-import { patroniVersionOf } from '../../base/patroni-version.ts';
 import { after, memberClock } from '../../platform/clock.ts';
 import type { ReplicaReads } from '../../replica/roles.ts';
 import type { Exchange, HttpRequest } from './http-exchange.ts';
+import { isPatroni, turnPatroniAway } from './patroni.ts';
 
 export type Learner = Pick<ReplicaReads, 'isLearner' | 'readBarrier'>;
 
@@ -18,14 +18,13 @@ export type Learner = Pick<ReplicaReads, 'isLearner' | 'readBarrier'>;
 const RECHECK_MS = 1000;
 
 /** `/version` does not count, because Patroni with `use_proxies` exits if it gets no response. */
-export function isPatroniCall({ url, headers }: HttpRequest): boolean {
-  return url !== '/version' && patroniVersionOf(headers['user-agent']) !== null;
+export function isPatroniCall(request: HttpRequest): boolean {
+  return request.url !== '/version' && isPatroni(request);
 }
 
 /**
- * Calls `serve` once the learner has caught up, and closes the connection if it does not within the
- * request timeout, or falls behind later. An error would not do, because Patroni 3.0 leaves a
- * member only if it gets no response.
+ * Calls `serve` once the learner has caught up, and turns Patroni away if it does not within the
+ * request timeout, or falls behind later.
  */
 export async function serveOnLearner(
   learner: Learner,
@@ -33,18 +32,22 @@ export async function serveOnLearner(
   serve: (exchange: Exchange) => void | Promise<void>,
 ): Promise<void> {
   const { response, client } = exchange;
-  const hangUp = (): void => void response.destroy();
+  const turnAway = (): void => turnPatroniAway(exchange, 'etcdserver: learner has fallen behind');
   const isOpen = (): boolean => !response.destroyed && !response.writableEnded && !client.destroyed;
   // Behind a load balancer, Patroni's other requests can succeed while its watch is on this member.
   const recheckLater = (): void => {
     after(memberClock, RECHECK_MS, () => {
       if (!isOpen() || !learner.isLearner) return;
-      learner.readBarrier().then(recheckLater, () => isOpen() && hangUp());
+      learner.readBarrier().then(recheckLater, () => isOpen() && turnAway());
     });
   };
   // A Patroni that has given up repeats its write on another member, so this copy must not run.
-  client.whenHalfClosed(hangUp);
-  await learner.readBarrier().catch(hangUp);
+  client.whenHalfClosed(() => response.destroy());
+  try {
+    await learner.readBarrier();
+  } catch {
+    return turnAway();
+  }
   if (!isOpen()) return;
   recheckLater();
   return serve({ ...exchange, mayUseLearner: true });
