@@ -127,7 +127,7 @@ describe('settings table', () => {
       grpcKeepaliveMinTime: 5000,
       initialCluster: 'default=http://localhost:2380',
       autoCompactionRetention: '0',
-      cors: ['*'],
+      cors: [],
       preVote: true,
       v2Deprecation: 'write-only',
     });

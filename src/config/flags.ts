@@ -405,7 +405,11 @@ const securityFlags = {
     { yaml: `${PEER}.skip-client-san-verification` },
   ),
   'cipher-suites': flag(textListKind, [], 'Allowed TLS 1.2 cipher suites, by their Go names.'),
-  cors: flag(originsKind, ['*'], 'Allowed CORS origins; * allows all.'),
+  cors: flag(
+    originsKind,
+    [],
+    'Origins of other web pages that may call the member; * allows all. If empty, pages on loopback may.',
+  ),
   'host-whitelist': flag(
     textSetKind,
     ['*'],

@@ -41,10 +41,11 @@ import {
   type OnConnection,
   servedBy,
 } from '../server/front/listener.ts';
-import { certAuthOf, outlastingAuthChanges, refusingPages } from '../server/http/cert-auth.ts';
+import { outlastingAuthChanges } from '../server/http/cert-auth.ts';
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
+import { guardedFromPages, pageRulesOf, refusingPages } from '../server/http/web-pages.ts';
 import { readWebUi } from '../server/http/web-ui.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
@@ -228,13 +229,14 @@ function frontendOf(given: Opened): Frontend {
   let v2: V2Api | null = null;
   let end: DrainDeadline | null = null;
   let areClientsSevered = false;
+  const pageRules = pageRulesOf(config);
   const forClients = opened.filter((listener) => !peers.includes(listener));
   return {
     clientUrls: clients.flatMap(urlsOf),
     advertisedUrls: config.advertiseClientUrls.map((url) => withPort(url, clients)),
     peerUrls: peers.map(({ url }) => url),
     servePeers(http) {
-      peerServer = http;
+      peerServer = guardedFromPages(pageRules, http);
       http.emit('listening');
       for (const listener of peers) {
         listener.serve({ onHttp2: null, onHttp1: servedBy(http) });
@@ -308,7 +310,7 @@ function frontendOf(given: Opened): Frontend {
     },
     suspendClients(status) {
       for (const http of https.splice(0, https.length, status)) http.close();
-      status.emit('listening');
+      guardedFromPages(pageRules, status).emit('listening');
       for (const listener of forClients) {
         listener.sever(true);
         listener.sever(areClientsSevered);
@@ -463,11 +465,10 @@ function httpDeps(config: Settings, served: FrontendSources, calls: Calls): Omit
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
     isStrict: !behaviorOf(config).hasLenientGateway,
-    certAuth: certAuthOf(config),
+    pageRules: pageRulesOf(config),
     learner: behaviorOf(config).servesPatroniAsLearner ? replica : null,
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
     page: config.extUi ? readWebUi(webUiDirectory()) : new Map(),
-    cors: config.cors,
     hostWhitelist: config.hostWhitelist,
     isAuthEnabled: () => replica.view().auth.enabled,
     clusterVersion: () => replica.view().clusterVersion,

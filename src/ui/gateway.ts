@@ -320,10 +320,13 @@ export class Gateway {
     const user = response.headers.get('Etcd-Certificate-User');
     this.#certificateUser = user === null ? null : decodeURIComponent(user);
     if (response.ok) return response.json();
-    // The error may not be JSON, for example from a proxy in front of a dead member.
-    const answer = await response
-      .json()
-      .catch(() => ({ message: `HTTP status ${response.status}` }));
+    // The error may not be JSON, for example from a proxy in front of a dead member. The member's
+    // refusal of this page is plain text, and names the setting that allows it.
+    const isText = response.headers.get('Content-Type')?.startsWith('text/plain');
+    const answer =
+      response.status === 403 && isText
+        ? { message: await response.text() }
+        : await response.json().catch(() => ({ message: `HTTP status ${response.status}` }));
     const gatewayError = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);
     // A request without a token gets "user name is empty" once authentication is enabled.
     const isRefused =

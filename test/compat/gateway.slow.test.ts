@@ -20,6 +20,8 @@ const HEADERS = [
   'www-authenticate',
   'location',
 ];
+/** etcd's default, which is not ours (A63 in docs/reference/compat.md). */
+const AS_ETCD = ['--cors=*'];
 const WATCH = '/v3/watch';
 const { node, go, exact } = await findBinaries();
 let ours: Server;
@@ -27,7 +29,7 @@ let etcd: Server;
 
 beforeAll(async () => {
   if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
-  ours = await Server.start({ label: 'ours', command: node });
+  ours = await Server.start({ label: 'ours', command: node, flags: AS_ETCD });
   etcd = await Server.start({ label: 'etcd', command: go });
   // etcd updates its storage version a few seconds after the cluster version.
   await until('one version everywhere', async () => {
@@ -50,7 +52,7 @@ describe.runIf(exact)('the HTTP server with its JSON gateway', () => {
   it('responds over HTTP/2 with TLS on a port that serves both gRPC and HTTP', async () => {
     const isSecureToo = true;
     const pair = [
-      await Server.start({ label: 'ours', command: node, isSecureToo }),
+      await Server.start({ label: 'ours', command: node, flags: AS_ETCD, isSecureToo }),
       await Server.start({ label: 'etcd', command: must(go, 'an etcd'), isSecureToo }),
     ] as const;
     const request: typeof httpRequest = async (port, call) => {

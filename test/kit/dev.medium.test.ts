@@ -132,8 +132,8 @@ it('etcd-node dev rejects cross-origin requests', async () => {
   const [own, other] = [{ origin: `http://${host}` }, { origin: 'http://example.org' }];
   expect(await ask('/ui', {})).toBe('307 /ui/');
   expect(await ask('/ui/', {})).toBe('200');
-  expect(await ask('/ui/', { host: 'example.org' })).toBe('421');
-  expect(await ask('/version', own)).toBe('200');
+  expect(await ask('/ui/', { host: 'example.org', 'user-agent': 'Mozilla/5.0' })).toBe('403');
+  expect(await ask('/version', own)).toBe(`200 ${own.origin}`);
   expect(await ask('/version', other)).toBe('403');
   expect(await ask('/v3/watch', own)).toBe('upgraded true');
   expect(await ask('/v3/watch', other)).toBe('403');

@@ -13,9 +13,9 @@ import { Program } from '../support/program.ts';
 export const PHONE = { viewport: { width: 390, height: 780 }, hasTouch: true, isMobile: true };
 const DESK = { viewport: { width: 1280, height: 760 } };
 
-export function launch(): Promise<Browser> {
+export function launch(args: string[] = []): Promise<Browser> {
   const { CHROMIUM = '/usr/bin/chromium' } = process.env;
-  return chromium.launch({ executablePath: CHROMIUM });
+  return chromium.launch({ executablePath: CHROMIUM, args });
 }
 
 export interface Shown {

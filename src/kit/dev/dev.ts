@@ -75,9 +75,6 @@ async function start({ own, options, positionals }: Arguments<Own>): Promise<Etc
       listenClientUrls: [`http://127.0.0.1:${chosen}`],
       memory: !options.dataDir && !options.walDir,
       extUi: true,
-      // The host and CORS lists keep out other sites that are open in the user's browser.
-      hostWhitelist: ['127.0.0.1', 'localhost'],
-      cors: [`http://localhost:${PORT}`],
       keepAlive: true,
       logLevel: 'error',
       ...(seed === undefined ? {} : { seed }),

@@ -17,7 +17,8 @@ import type { EtcdOptions } from '../../kit/embed/options.ts';
 import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
 import type { UnaryMethod } from '../calls/rpc.ts';
 import type { RpcGate } from '../calls/rpc-gate.ts';
-import { certAuthOf, outlastingAuthChanges, pageRefusal } from './cert-auth.ts';
+import { outlastingAuthChanges } from './cert-auth.ts';
+import { pageRefusal, pageRulesOf } from './web-pages.ts';
 
 type Headers = Record<string, string>;
 
@@ -227,11 +228,11 @@ describe('on the gateway, the common name of a client certificate', () => {
     const plain = member.etcd.clientUrls.find((url) => url.startsWith('http:'));
     const response = await fetch(`${plain}/v3/kv/put`, {
       method: 'POST',
-      headers: { ...headers, origin: 'https://example.org' },
+      headers: { ...headers, origin: 'http://localhost' },
       body: JSON.stringify(body),
     });
     expect(await response.text()).toContain('user name is empty');
-    expect(response.headers.get('access-control-allow-origin')).toBe('*');
+    expect(response.headers.get('access-control-allow-origin')).toBe('http://localhost');
   });
 
   it("is returned in a response header only to requests from the member's own origin", async () => {
@@ -374,7 +375,7 @@ describe('with certificate auth on the gateway, a web page', () => {
     hostWhitelist: ['*', 'etcd.example.org'],
   };
   const refusalOf = (url: string, headers: Headers, method = 'GET') =>
-    pageRefusal(certAuthOf(settings) ?? expect.fail('it is on'), { method, url, headers });
+    pageRefusal(pageRulesOf(settings), { method, url, headers }, true);
 
   it('can reach the member only by advertised or allow-listed host names', () => {
     const at = (host: string) => refusalOf('/ui/', { host, 'sec-fetch-site': 'none' });
@@ -399,8 +400,8 @@ describe('with certificate auth on the gateway, a web page', () => {
   });
 });
 
-it('without --ext-gateway-cert-auth, the gateway takes no user from a certificate and allows any origin', async () => {
-  const usual = await Secured.start({});
+it('without --ext-gateway-cert-auth, the gateway takes no user from a certificate and follows --cors', async () => {
+  const usual = await Secured.start({ cors: ['*'] });
   try {
     const body = put('/app/k');
     for (const protocol of PROTOCOLS) {

@@ -16,6 +16,7 @@ import { pacedBy } from '../front/http-socket.ts';
 import { type Listener, listen, type OnConnection } from '../front/listener.ts';
 import { createGateway, type Gateway } from './gateway.ts';
 import { createHttp } from './http.ts';
+import { pageRulesOf } from './web-pages.ts';
 
 const responseMemory = newResponseMemory();
 
@@ -110,6 +111,7 @@ const methods: readonly Method[] = [
   ...methodsOf({ Snapshot }, maintenance, access),
 ];
 
+let clusterVersion: string;
 let isStrict: boolean;
 let warnings: unknown[];
 
@@ -146,6 +148,7 @@ beforeEach(async () => {
     requestBytesMax: REQUEST_BYTES_MAX,
   });
   isStrict = false;
+  clusterVersion = '3.7.0';
   warnings = [];
   server = createHttp(
     {
@@ -159,10 +162,10 @@ beforeEach(async () => {
         has: (_type, name) => name === '',
         probe: async () => ({ ok: true, body: 'ok\n' }),
       },
-      cors: ['http://known'],
+      pageRules: pageRulesOf({ cors: ['http://known'] }),
       hostWhitelist: ['localhost', '127.0.0.1', '::1'],
       isAuthEnabled: () => true,
-      clusterVersion: () => '3.7.0',
+      clusterVersion: () => clusterVersion,
       renderMetrics: async () => 'm 1\n',
       debugVars: () => '{}',
       log: { warn: (_message, fields) => void warnings.push(fields) },
@@ -721,6 +724,16 @@ it('the gateway serves the prefix /v3alpha, except in strict etcd mode', async (
   isStrict = true;
   expect((await range('v3alpha')).status).toBe(404);
   expect((await range('v3beta')).status).toBe(200);
+});
+
+it('only Patroni is told 3.4.0 while the cluster version is 3.0.0, except in strict etcd mode', async () => {
+  const toldTo = async (agent: string) =>
+    JSON.parse((await call('GET', '/version', '', { 'user-agent': agent })).body).etcdcluster;
+  expect(await toldTo('Patroni/3.0.2')).toBe('3.7.0');
+  clusterVersion = '3.0.0';
+  expect([await toldTo('Patroni/3.0.2'), await toldTo('curl')]).toEqual(['3.4.0', '3.0.0']);
+  isStrict = true;
+  expect(await toldTo('Patroni/3.0.2')).toBe('3.0.0');
 });
 
 it('the gateway rejects calls whose client certificate has a common name', async () => {

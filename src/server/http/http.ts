@@ -16,7 +16,7 @@ import type { Log } from '../../log/log.ts';
 import { tokenOf } from '../calls/access.ts';
 import { HttpConnections } from '../front/http-connection.ts';
 import { connectionOf, type HttpSocket } from '../front/http-socket.ts';
-import { type CertAuth, pageRefusal, userHeader } from './cert-auth.ts';
+import { userHeader } from './cert-auth.ts';
 import type { Gateway } from './gateway.ts';
 import type { Health } from './health.ts';
 import { HttpCaller } from './http-caller.ts';
@@ -31,6 +31,7 @@ import { requestPath } from './http-path.ts';
 import { isPatroni, versionForPatroni } from './patroni.ts';
 import { isPatroniCall, type Learner, serveOnLearner } from './patroni-on-learner.ts';
 import { adaptExchange } from './plain-http2.ts';
+import { allowedOrigin, type PageRules, pageRefusal } from './web-pages.ts';
 import { WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
@@ -50,14 +51,12 @@ export interface HttpDeps {
    * of older versions, and checks the certificate's common name on WebSocket upgrades too.
    */
   readonly isStrict?: boolean;
-  /** The settings for --ext-gateway-cert-auth. They are `null` or absent without that flag. */
-  readonly certAuth?: CertAuth | null;
+  readonly pageRules: PageRules;
   /** The replica, if it is to serve Patroni while it is a learner. */
   readonly learner?: Learner | null;
   readonly health: Health;
   /** The files of the web UI. Empty if it is disabled. */
   readonly page: WebUiFiles;
-  readonly cors: readonly string[];
   readonly hostWhitelist: readonly string[];
   readonly isAuthEnabled: () => boolean;
   /** Returns '' until the cluster version is decided. */
@@ -121,11 +120,11 @@ function serveGuarded(deps: HttpDeps, scope: HttpScope, bare: Exchange): void {
 
 function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise<void> {
   const { request, client } = bare;
-  const refusal = certAuthRefusal(deps, request, client);
+  if (scope === 'client' && !hostAllowed(deps.hostWhitelist, request, client))
+    return respondText(bare, 421, HOST_REFUSED);
+  const refusal = pageRefusal(deps.pageRules, request, client.isSecure);
   if (refusal !== null) return respondText(bare, 403, `${refusal}\n`);
   if (scope === 'metrics') return route(deps, scope, bare);
-  if (!hostAllowed(deps.hostWhitelist, request, client))
-    return respondText(bare, 421, HOST_REFUSED);
   if (hasCommonNameOnGateway(deps, bare)) {
     deps.log.warn('refused a gateway request because its certificate has a common name', {
       'common-name': client.commonName,
@@ -133,12 +132,11 @@ function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise
     });
     return respondText(bare, 400, COMMON_NAME_REFUSED);
   }
-  if (!originAllowed(deps, request)) return respondText(bare, 403, ORIGIN_REFUSED);
   const certificateUser = certificateUserOf(deps, client);
   const common =
-    deps.certAuth && client.isSecure
+    deps.pageRules.hasCertAuth && client.isSecure
       ? userHeader(request, certificateUser)
-      : corsHeaders(deps.cors, request);
+      : corsHeaders(allowedOrigin(deps.pageRules, request.headers.origin));
   const exchange = { ...bare, common, isStrict: deps.isStrict, certificateUser };
   if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
   if (deps.learner?.isLearner && isPatroniCall(request)) {
@@ -166,9 +164,9 @@ function webSocketPath(deps: HttpDeps, request: IncomingMessage): string | null 
   if (gateway === null || found.kind !== 'path' || !gateway.canOpen(found.path)) return null;
   const client = connectionOf(request);
   if (deps.isStrict === true && hasCommonNameOnGateway(deps, { request, client })) return null;
-  if (certAuthRefusal(deps, request, client) !== null) return null;
+  if (pageRefusal(deps.pageRules, request, client.isSecure) !== null) return null;
   const isAllowed = hostAllowed(deps.hostWhitelist, request, client);
-  return isWebSocket(request) && isAllowed && originAllowed(deps, request) ? found.path : null;
+  return isWebSocket(request) && isAllowed ? found.path : null;
 }
 
 function openWebSocket(
@@ -249,29 +247,13 @@ function hasCommonNameOnGateway(
   deps: HttpDeps,
   exchange: Pick<Exchange, 'request' | 'client'>,
 ): boolean {
-  const { gateway, certAuth, isAuthEnabled } = deps;
+  const { gateway, pageRules, isAuthEnabled } = deps;
   if (gateway === null || !gatewayPrefix(deps).test(exchange.request.url ?? '')) return false;
-  return !certAuth && isAuthEnabled() && exchange.client.commonName !== '';
+  return !pageRules.hasCertAuth && isAuthEnabled() && exchange.client.commonName !== '';
 }
 
-function certificateUserOf({ certAuth }: HttpDeps, client: HttpClient): string {
-  return certAuth ? client.commonName : '';
-}
-
-/**
- * Returns the reason why --ext-gateway-cert-auth refuses a request, or `null`. Connections without
- * TLS have no certificate, so only --cors and --host-whitelist apply to them.
- */
-function certAuthRefusal(
-  { certAuth }: HttpDeps,
-  request: HttpRequest,
-  client: HttpClient,
-): string | null {
-  return certAuth && client.isSecure ? pageRefusal(certAuth, request) : null;
-}
-
-function isAny(list: readonly string[]): boolean {
-  return list.length === 0 || list.includes('*');
+function certificateUserOf({ pageRules }: HttpDeps, client: HttpClient): string {
+  return pageRules.hasCertAuth ? client.commonName : '';
 }
 
 /** As in etcd, TLS connections skip the whitelist, since the certificate identifies the host. */
@@ -280,28 +262,14 @@ function hostAllowed(
   { headers }: Pick<HttpRequest, 'headers'>,
   client: HttpClient,
 ): boolean {
-  if (isAny(whitelist) || client.isSecure) return true;
+  if (whitelist.length === 0 || whitelist.includes('*') || client.isSecure) return true;
   const host = headers.host ?? '';
   const name = /^(\[[^\]]*\]|[^:]*)/.exec(host)?.[1] ?? '';
   return whitelist.includes(name) || whitelist.includes(name.replace(/^\[(.*)\]$/, '$1'));
 }
 
-const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';
-
-/**
- * Whether a request's `Origin` is allowed. etcd executes requests from origins that --cors does not
- * list, and only omits the CORS headers. With the web UI enabled we reject them: a browser can then
- * reach the member, so any site that it visits could write keys or open watches.
- */
-function originAllowed({ page, cors }: HttpDeps, { headers }: Pick<HttpRequest, 'headers'>) {
-  const { origin, host } = headers;
-  if (page.size === 0 || isAny(cors) || origin === undefined) return true;
-  return cors.includes(origin) || origin.replace(/^https?:\/\//, '') === host;
-}
-
-const CORS_ANY = corsOf('*');
-
-function corsOf(origin: string): readonly string[] {
+function corsHeaders(origin: string | null): readonly string[] {
+  if (origin === null) return [];
   return [
     'Access-Control-Allow-Headers',
     'accept, content-type, authorization',
@@ -310,12 +278,6 @@ function corsOf(origin: string): readonly string[] {
     'Access-Control-Allow-Origin',
     origin,
   ];
-}
-
-function corsHeaders(origins: readonly string[], request: HttpRequest): readonly string[] {
-  if (isAny(origins)) return CORS_ANY;
-  const { origin } = request.headers;
-  return origin !== undefined && origins.includes(origin) ? corsOf(origin) : [];
 }
 
 function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Promise<void> {
