@@ -97,7 +97,9 @@ describe('the comparison with recorded command lines of etcd 3.7.1', () => {
       const printed = result.kind === 'print' ? result.stdout : '';
       // Our commands precede etcd's flags.
       expect(firstLine(printed.replace(/^Commands:\n( .*\n)+/, ''))).toBe(stdout);
-      expect(loggedNotes(result)).toEqual(log);
+      // We log an unrecognized variable without its value.
+      const names = JSON.stringify(log).replace(/("environment-variable":"\w+)=[^"]*/g, '$1');
+      expect(loggedNotes(result)).toEqual(JSON.parse(names));
     },
   );
 });
@@ -326,7 +328,11 @@ peer-transport-security:
       'corrupt-check-time': '10m',
       'log-outputs': ['stdout', '/tmp/x.log'],
       'socket-options': { 'reuse-port': true },
-      'peer-transport-security': { 'allowed-cn': 'a,b', 'allowed-hostname': ['h'] },
+      'peer-transport-security': {
+        'trusted-ca-file': 'ca',
+        'allowed-cn': 'a,b',
+        'allowed-hostname': ['h'],
+      },
       'discovery-config': { token: 't', client: { endpoints: ['e:1'], auth: { username: 'u' } } },
       'unknown-key': {},
     });

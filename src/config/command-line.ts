@@ -28,12 +28,14 @@ import {
   isFlagName,
   readFlag,
   type Settings,
+  settingName,
   specOf,
 } from './flags.ts';
 import { goQuote, parseBool } from './go-text.ts';
+import { type Ignored, ignoredRestrictionError } from './ignored-restrictions.ts';
 import { featureGateNames, featureGateSpecs } from './kinds.ts';
 import { clusterMistakes, ignoredVariableFiles, withVariablesHint } from './mistakes.ts';
-import { type LogNote, note, redactedArguments, redactedVariable } from './note.ts';
+import { type LogNote, note, redactedArguments, redactedValue } from './note.ts';
 import {
   ignoredFlags,
   type RemovedFlag,
@@ -352,6 +354,15 @@ function variableOf(name: string): string {
   return `ETCD_${name.toUpperCase().replaceAll('-', '_')}`;
 }
 
+const settableFlags = flagNames.filter((name) => name !== 'version' && !specOf(name).fileOnly);
+
+/** Lists the ETCD_ variables as settings that are ignored for the reason `why`. */
+function variablesOf(env: Environment, why: string): Ignored[] {
+  return Object.entries(env)
+    .filter(([name]) => name.startsWith('ETCD_'))
+    .map(([name, value = '']) => ({ name, value, problem: () => `${name} ${why}` }));
+}
+
 function fromCommandLine(state: ParseState): Outcome {
   const { draft, notes, env, explicit } = state;
   const { ETCD_VERSION: special = '' } = env;
@@ -375,6 +386,12 @@ function fromCommandLine(state: ParseState): Outcome {
     draft.discoverySrvName !== '' ||
     draft.discoveryEndpoints.length > 0;
   if (discovers && !explicit.has('initial-cluster')) draft.initialCluster = '';
+  const known = new Set(settableFlags.map(variableOf));
+  const unknown = variablesOf(env, 'is not a variable of etcd').filter(
+    ({ name }) => !known.has(name),
+  );
+  const message = ignoredRestrictionError(unknown, draft, null);
+  if (message !== null) return { kind: 'error', message, logReady: false };
   return verify(state, new Set<string>(explicit), true);
 }
 
@@ -384,8 +401,7 @@ function readEnvironment(state: ParseState): Outcome {
   const shadowed = new Set([...state.explicit].map(variableOf));
   const used = new Set<string>();
   let message: string | null = null;
-  const settable = flagNames.filter((name) => name !== 'version' && !specOf(name).fileOnly);
-  for (const name of [...settable, ...ignoredFlags, ...removedFlags.keys()].sort()) {
+  for (const name of [...settableFlags, ...ignoredFlags, ...removedFlags.keys()].sort()) {
     const key = variableOf(name);
     const value = env[key] ?? '';
     if (shadowed.has(key) || value === '') continue;
@@ -396,7 +412,7 @@ function readEnvironment(state: ParseState): Outcome {
       continue;
     }
     if (removedFlags.has(name)) continue;
-    const fields = { 'variable-name': key, 'variable-value': redactedVariable(key, value) };
+    const fields = { 'variable-name': key, 'variable-value': redactedValue(name, value) };
     notes.push(note('default', 'info', 'recognized and used environment variable', fields));
   }
   const conflict = checkVariables(state, used, shadowed);
@@ -427,7 +443,8 @@ function checkVariables(
       return { kind: 'stop', stderr: '', exitCode: 1 };
     }
     if (!key.startsWith('ETCD_')) continue;
-    const fields = { 'environment-variable': `${key}=${redactedVariable(key, value)}` };
+    // Safety: the value may be a password.
+    const fields = { 'environment-variable': key };
     state.notes.push(note('default', 'warn', 'unrecognized environment variable', fields));
   }
   return null;
@@ -437,6 +454,12 @@ function checkVariables(
 
 function fromFile(state: ParseState, path: string, readFile: (path: string) => string): Outcome {
   // etcd: flags that were parsed before the file is read have no effect.
+  const why = 'is ignored beside a configuration file';
+  const flags = [...state.explicit].map((name) => ({
+    name,
+    value: specOf(name).kind.show(state.draft[settingName(name)]),
+    problem: () => `--${name} ${why}`,
+  }));
   Object.assign(state.draft, defaultDraft());
   state.notes.length = 0;
   let text: string;
@@ -457,6 +480,9 @@ function fromFile(state: ParseState, path: string, readFile: (path: string) => s
     const exitCode = result.failure.kind === 'panic' ? 2 : 1;
     return { kind: 'stop', stderr: `${result.failure.message}\n`, exitCode };
   }
+  const ignored = [...result.unread, ...flags, ...variablesOf(state.env, why)];
+  const message = ignoredRestrictionError(ignored, draft, path);
+  if (message !== null) return { kind: 'error', message, logReady: false };
   notes.push(...result.notes);
   if (
     (draft.discoverySrv !== '' || draft.discoveryEndpoints.length > 0) &&

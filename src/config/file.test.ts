@@ -25,7 +25,7 @@ it.each(Object.entries(SAVED_AS))(
   'the configuration parser reads a file saved with %s',
   (_, save) => {
     const config = { dataDir: 'données', certFile: 'crt', clientCertAuth: true };
-    const text = `# comment\ndata-dir: données\n${TLS}  client-cert-auth: yes\n`;
+    const text = `# comment\ndata-dir: données\n${TLS}  client-cert-auth: yes\n  trusted-ca-file: ca\n`;
     expect(read(save(text))).toMatchObject({ config });
   },
 );
@@ -84,8 +84,8 @@ peer-transport-security: {key-file: c, <<: *tls}\n---\n`;
 });
 
 it('the configuration parser warns about misspelled and repeated settings', () => {
-  const result = read(`${TLS}  client-cert-auht: true\nname: b\n`);
-  const setting = 'client-transport-security.client-cert-auht';
+  const result = read(`${TLS}  key-flie: key\nname: b\n`);
+  const setting = 'client-transport-security.key-flie';
   expect(result).toMatchObject({
     config: { name: 'b' },
     notes: logged({ setting, path, line: 4 }),

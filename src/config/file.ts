@@ -15,6 +15,7 @@ import {
   specOf,
 } from './flags.ts';
 import { goQuote } from './go-text.ts';
+import type { Ignored } from './ignored-restrictions.ts';
 import { type LogNote, note } from './note.ts';
 import { removedFlags, removedValueWarning } from './removed-flags.ts';
 import { errorAt, lineAt, MIB, readTextFile, type TextFile } from './text-file.ts';
@@ -39,6 +40,8 @@ interface FileResult {
   readonly notes: readonly LogNote[];
   /** Warnings about the unknown and repeated keys that etcd ignores silently. */
   readonly ignored: readonly LogNote[];
+  /** The keys that have no effect, with those in their values. */
+  readonly unread: readonly Ignored[];
 }
 
 /** The file's nested sections, with the Go types that etcd's error messages name. */
@@ -91,8 +94,15 @@ interface Walk {
   readonly refused: Map<FlagName, string>;
   readonly notes: LogNote[];
   readonly ignored: LogNote[];
+  /** The entries that were passed over, each with its path and the reason. */
+  readonly skipped: { readonly entry: YamlEntry; readonly path: string; readonly why: string }[];
+  /** The mappings whose entries were read, or have been added to `skipped`. */
+  readonly seen: Set<YamlMapping>;
   typeError: string | null;
 }
+
+const REPEATED = 'is replaced by a later key';
+const UNKNOWN = 'is misspelled or misplaced';
 
 /**
  * Reads a configuration file. Throws a `ValueError` if it is too large or not text. Errors of
@@ -112,6 +122,8 @@ export function readConfigFile(file: TextFile, draft: Draft): FileResult {
     refused: new Map(),
     notes: [],
     ignored: [],
+    skipped: [],
+    seen: new Set(),
     typeError: null,
   };
   const failed = (message: string): FileResult => ({
@@ -119,6 +131,7 @@ export function readConfigFile(file: TextFile, draft: Draft): FileResult {
     keys,
     notes: [],
     ignored: [],
+    unread: [],
   });
   try {
     const document = parseYaml(file, '1.1');
@@ -129,7 +142,24 @@ export function readConfigFile(file: TextFile, draft: Draft): FileResult {
     return failed(`error converting YAML to JSON: yaml: ${error.message}`);
   }
   if (walk.typeError !== null) return failed(walk.typeError);
-  return { failure: refusal(walk.refused), keys, notes: walk.notes, ignored: walk.ignored };
+  const { notes, ignored } = walk;
+  return { failure: refusal(walk.refused), keys, notes, ignored, unread: unreadOf(walk) };
+}
+
+function unreadOf({ file, skipped, seen }: Walk): Ignored[] {
+  // The list grows during the loop. A mapping that is read through an alias is not descended into.
+  for (const { entry, path, why } of skipped) {
+    if (!(entry.value instanceof YamlMapping) || seen.has(entry.value)) continue;
+    seen.add(entry.value);
+    for (const inner of entry.value.entries) {
+      skipped.push({ entry: inner, path: `${path}.${inner.key}`, why });
+    }
+  }
+  return skipped.map(({ entry, path, why }) => ({
+    name: path,
+    value: entry.value,
+    problem: () => `${file.name}: line ${lineAt(file.text, entry.offset)}: ${path} ${why}`,
+  }));
 }
 
 /** Returns a mapping's entries. The last duplicate key wins, and `<<` merges in missing keys. */
@@ -139,9 +169,13 @@ function entriesOf(walk: Walk, map: YamlMapping, prefix: string): YamlEntry[] {
   const collect = (source: YamlMapping): void => {
     if (visited.has(source)) return;
     visited.add(source);
+    walk.seen.add(source);
     for (const entry of source.entries.filter(({ key }) => key !== '<<').reverse()) {
       if (!entries.has(entry.key)) entries.set(entry.key, entry);
-      else if (source === map) warnAt(walk, entry, prefix, 'ignoring a setting that is set again');
+      else if (source === map) {
+        warnAt(walk, entry, prefix, 'ignoring a setting that is set again');
+        walk.skipped.push({ entry, path: prefix + entry.key, why: REPEATED });
+      }
     }
     for (const { value, offset } of source.entries.filter(({ key }) => key === '<<')) {
       for (const merged of Array.isArray(value) ? value : [value]) {
@@ -180,10 +214,11 @@ function readMap(walk: Walk, map: YamlMapping, prefix: string): void {
     } else if (block !== undefined) {
       if (value instanceof YamlMapping) readMap(walk, value, `${path}.`);
       else walk.typeError ??= typeText(value, path, block.goType, 'block');
-    } else if (removedFlags.has(path) || (isFlagName(path) && specOf(path).yaml !== null)) {
-      readUnknown(walk, path, value);
     } else {
-      warnAt(walk, entry, prefix, 'ignoring an unknown setting');
+      walk.skipped.push({ entry, path: prefix + key, why: UNKNOWN });
+      const isKnown = removedFlags.has(path) || (isFlagName(path) && specOf(path).yaml !== null);
+      if (isKnown) readUnknown(walk, path, value);
+      else warnAt(walk, entry, prefix, 'ignoring an unknown setting');
     }
   }
 }

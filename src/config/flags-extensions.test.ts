@@ -88,19 +88,19 @@ describe('settings that etcd does not have', () => {
 
   it('reject --ext-gateway-cert-auth if the gateway would never see a certificate', () => {
     const url = 'https://127.0.0.1:2379';
-    const working = ['--ext-gateway-cert-auth', '--client-cert-auth'];
+    const working = ['--ext-gateway-cert-auth', '--client-cert-auth', '--trusted-ca-file=ca'];
     working.push(`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`);
     const plain = '--listen-client-urls=http://127.0.0.1:2379';
     for (const [flag, needed] of [
       ['--enable-grpc-gateway=false', '--enable-grpc-gateway'],
       ['--client-cert-auth=false', '--client-cert-auth'],
-      ['--auto-tls', '--cert-file and --key-file'],
       [plain, 'an https URL in --listen-client-urls'],
       ['--listen-client-http-urls=http://[::1]:2378', 'an https URL in --listen-client-http-urls'],
     ] as const) {
       expect(refused(...working, flag)).toContain(`--ext-gateway-cert-auth needs ${needed}`);
     }
     expect(refused(...working)).toBe('');
+    expect(refused(...working, '--auto-tls')).toContain('--auto-tls checks no certificates');
     expect(refused(...working, '--auto-tls', '--cert-file=a.crt', '--key-file=a.key')).toBe('');
     expect(refused(...working, plain, '--listen-client-http-urls=https://[::1]:2378')).toBe('');
   });

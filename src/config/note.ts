@@ -4,7 +4,6 @@
  */
 
 import type { Log } from '../log/log.ts';
-import { isFlagName } from './flags.ts';
 
 export interface LogNote {
   /** The log to use. `default` is JSON on stderr, for when the log settings are not yet known. */
@@ -39,7 +38,7 @@ export function writeNotes(
 const HIDDEN = '***';
 
 /** Returns a setting's value with any password redacted. */
-function redactedValue(name: string, value: string): string {
+export function redactedValue(name: string, value: string): string {
   if (name === 'discovery-password' && value !== '') return HIDDEN;
   // The value may have the form `name:password`.
   if (name === 'discovery-user') return value.replace(/:.*/s, `:${HIDDEN}`);
@@ -65,14 +64,4 @@ export function redactedArguments(argv: readonly string[]): readonly string[] {
     if (called === 'discovery-password' || called === 'discovery-user') name = called;
     return argument;
   });
-}
-
-/** Redacts a variable's value, including the password variables that container images define. */
-export function redactedVariable(key: string, value: string): string {
-  const name = key
-    .replace(/^ETCD_/, '')
-    .toLowerCase()
-    .replaceAll('_', '-');
-  if (isFlagName(name)) return redactedValue(name, value);
-  return /PASSWORD|SECRET/.test(key) ? HIDDEN : value;
 }

@@ -30,7 +30,14 @@ const FOLDED = /(-----BEGIN [^-]+-----)([A-Za-z\d+/= \t]*)(-----END [^-]+-----)[
 const JOINED = /^(-----END [^-]+-----)[ \t]*(?=-----BEGIN )/;
 /** Matches no-break spaces and the BOM, which `cat` can leave in the middle of a file. */
 const NO_BREAK_SPACES = /[\u00a0\u2007\u202f\ufeff]/g;
+/** Matches the white space between the start of a line and a BEGIN marker. */
+const INDENTED = /^\ufeff?[ \t\u00a0\u2007\u202f][ \t\u00a0\u2007\u202f\ufeff]*(?=-----BEGIN )/gm;
 const BASE64 = /^[A-Za-z\d+/]*={0,2}$/;
+
+/** Reads trusted CAs. Safety: as in Go, an indented one is retired. It counts as damaged. */
+export function readCaPem(input: Buffer | string): Pem {
+  return readPem(textOf(input).replace(INDENTED, 'indented '));
+}
 
 export function readPem(input: Buffer | string): Pem {
   const blocks: PemBlock[] = [];
@@ -115,6 +122,6 @@ export function writePem({ label, headers, bytes }: PemBlock): string {
  * Re-encodes only the valid blocks of `input`, for OpenSSL. Returns a buffer, because Node treats
  * an empty string as an option that is not set.
  */
-export function normalizePem(input: Buffer | string): Buffer {
-  return Buffer.from(readPem(input).blocks.map(writePem).join(''));
+export function normalizePem(input: Buffer | string, read = readPem): Buffer {
+  return Buffer.from(read(input).blocks.map(writePem).join(''));
 }

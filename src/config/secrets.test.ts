@@ -21,12 +21,13 @@ describe('secrets in settings', () => {
       ETCD_DISCOVERY_PASSWORD: 'hunter2',
       ETCD_DISCOVERY_USER: 'u:hunter2',
       ETCD_ROOT_PASSWORD: 'hunter2',
+      ETCD_LOGIN: 'u:hunter2',
       ETCD_NAME: 'a',
     };
     const parsed = parseCommandLine([], env, () => '');
     const notes = JSON.stringify(parsed.kind === 'run' ? parsed.notes : null);
     expect(notes).toContain('"variable-name":"ETCD_DISCOVERY_PASSWORD","variable-value":"***"');
-    expect(notes).toContain('ETCD_ROOT_PASSWORD=***');
+    expect(notes).toContain('"environment-variable":"ETCD_ROOT_PASSWORD"');
     expect(notes).toContain('"variable-name":"ETCD_NAME","variable-value":"a"');
     expect(notes).not.toContain('hunter2');
   });

@@ -7,6 +7,7 @@ import { ValueError } from '../base/value-error.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import type { LogRotation } from '../log/rotation.ts';
+import { uncheckedCertificateError } from './certificate-checks.ts';
 import { defaultDraft, extensionError, joinError, type Settings } from './flags.ts';
 import { goQuote } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
@@ -69,7 +70,8 @@ export function validate(config: Settings): ValidationResult {
     tlsError(config) ??
     joinError(config) ??
     extensionError(config) ??
-    gatewayCertAuthError(config);
+    gatewayCertAuthError(config) ??
+    uncheckedCertificateError(config);
   return { error, logReady: true, panic: null, notes };
 }
 
@@ -237,9 +239,6 @@ function gatewayCertAuthError(config: Settings): string | null {
   const needs = '--ext-gateway-cert-auth needs';
   if (!config.enableGrpcGateway) return `${needs} --enable-grpc-gateway`;
   if (!config.clientCertAuth) return `${needs} --client-cert-auth`;
-  if (config.autoTls && config.certFile === '') {
-    return `${needs} --cert-file and --key-file: --auto-tls does not verify clients`;
-  }
   const [flag, urls] =
     config.listenClientHttpUrls.length > 0
       ? ['--listen-client-http-urls', config.listenClientHttpUrls]

@@ -8,7 +8,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
 import { detached } from '../base/copy-pool.ts';
-import { normalizePem, readPem } from '../config/pem.ts';
+import { normalizePem, readCaPem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
@@ -130,19 +130,22 @@ function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number)
  * they must not lie in Node's Buffer pool.
  */
 export function withNormalPem(options: ConnectionOptions): ConnectionOptions {
-  const normal = (value: unknown): unknown => {
-    if (Array.isArray(value)) return value.map(normal);
-    if (typeof value === 'string') return detached(normalizePem(value));
+  const normal = (value: unknown, read: typeof readPem): unknown => {
+    if (Array.isArray(value)) return value.map((each) => normal(each, read));
+    if (typeof value === 'string') return detached(normalizePem(value, read));
     if (!ArrayBuffer.isView(value)) return value;
-    return detached(normalizePem(Buffer.from(value.buffer, value.byteOffset, value.byteLength)));
+    const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+    return detached(normalizePem(bytes, read));
   };
-  const given = (['ca', 'cert', 'key', 'crl'] as const).filter((name) => options[name]);
-  return { ...options, ...Object.fromEntries(given.map((name) => [name, normal(options[name])])) };
+  const entries = (['ca', 'cert', 'key', 'crl'] as const)
+    .filter((name) => options[name])
+    .map((name) => [name, normal(options[name], name === 'ca' ? readCaPem : readPem)]);
+  return { ...options, ...Object.fromEntries(entries) };
 }
 
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {
   if (!ca) return null;
-  const blocks = [ca].flat().flatMap((each) => readPem(each).blocks);
+  const blocks = [ca].flat().flatMap((each) => readCaPem(each).blocks);
   // Our parser does not read these PEM types, so leave the verification to OpenSSL.
   if (blocks.some(({ label }) => /^(TRUSTED|X509) CERTIFICATE$/.test(label))) return null;
   return new Trust(certificatesIn(blocks));

@@ -9,7 +9,7 @@
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
-import { normalizePem, type PemBlock, readPem } from '../config/pem.ts';
+import { normalizePem, type PemBlock, readCaPem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { openSslCiphers } from './cipher-suites.ts';
 import { fileError, weakness } from './go-errors.ts';
@@ -144,7 +144,7 @@ export class Material {
    * them only to send its certificate's issuers, if its certificate file has none.
    */
   #needsSystemTrust(pair: KeyPair | null): boolean {
-    if (this.#role === 'client' || this.#info.clientCertAuth) return true;
+    if (this.#role === 'client') return true;
     const { blocks } = readPem(pair?.cert ?? '');
     const [leaf, ...rest] = new Trust(certificatesIn(blocks)).certificates;
     return rest.length === 0 && leaf?.subject !== leaf?.issuer;
@@ -336,7 +336,7 @@ export function openSslProblem(options: SecureContextOptions): string | null {
  * trusts no certificate.
  */
 function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog): Trust {
-  const { blocks, damaged } = readPem(file ?? '');
+  const { blocks, damaged } = readCaPem(file ?? '');
   const pems = certificatesIn(blocks);
   const trust = new Trust(pems);
   for (const pem of trust.pems) {
@@ -371,7 +371,7 @@ function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog):
   const labels = [...blocks.map(({ label }) => label), ...damaged];
   const begun = labels.filter((label) => /(CERTIFICATE|PKCS7)$/.test(label)).length;
   if (pems.length < Math.max(1, begun)) {
-    warn('', 'each CA must be a complete PEM block of the type CERTIFICATE');
+    warn('', 'each CA must be a complete PEM block of the type CERTIFICATE, and not indented');
   }
   return trust;
 }

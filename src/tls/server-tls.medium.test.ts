@@ -570,11 +570,23 @@ it.each(
     'no line breaks': (text: string) => text.replaceAll('\n', ' '),
     'no-break spaces': (text: string) => text.replaceAll(' ', '\u00a0'),
   }),
-)('the TLS server reads PEM files saved with %s', async (_, save) => {
+)('the TLS server reads PEM files saved with %s', async (form, save) => {
   const client = authority.issue({ commonName: 'alice' });
-  for (const path of [own.certFile, own.keyFile, authority.certFile]) {
+  const caFiles = form === 'indented text' ? [] : [authority.certFile];
+  for (const path of [own.certFile, own.keyFile, ...caFiles]) {
     writeFileSync(path, save(readFileSync(path, 'utf8')));
   }
   await serve({ info: { clientCertAuth: true } });
   expect(await answer(client)).toBe('hello alice');
+});
+
+it.each([' ', '\t', '\u00a0'])('a CA that is indented by %j is retired', async (indent) => {
+  const retired = new Authority('retired');
+  const indented = ({ cert }: Authority): string => cert.replace(/^/gm, indent);
+  const trustedCaFile = authority.file('cas', `${authority.cert}${indented(retired)}`);
+  await serve({ info: { trustedCaFile } });
+  expect(await answer(retired.issue())).not.toContain('hello');
+  expect(await answer(authority.issue())).toContain('hello');
+  writeFileSync(trustedCaFile, indented(authority));
+  expect(await answer(authority.issue())).not.toContain('hello');
 });

@@ -42,16 +42,6 @@ it.each([true, false])(
   },
 );
 
-it('--client-cert-auth requires a trusted certificate even without a CA file', async () => {
-  vi.stubEnv('SSL_CERT_FILE', authority.certFile);
-  vi.stubEnv('SSL_CERT_DIR', '/nowhere');
-  onTestFinished(() => void vi.unstubAllEnvs());
-  await serve({ info: { clientCertAuth: true, trustedCaFile: '' } });
-  expect(await answer(authority.issue({ commonName: 'alice' }))).toBe('hello alice');
-  expect(await answer(new Authority('other').issue())).not.toContain('hello');
-  expect(await answer(null)).not.toContain('hello');
-});
-
 describe("a client certificate's common name", () => {
   it('identifies a user only with --client-cert-auth', async () => {
     const cert = authority.issue({ commonName: 'alice' });

@@ -12,7 +12,7 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import { must } from '../base/assert.ts';
+import { assert, must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import type { FairQueue } from '../base/flow/fair-queue.ts';
 import { OverloadQueue, type QueuedClient } from '../base/flow/overload-queue.ts';
@@ -90,7 +90,8 @@ export class ServerTls {
     this.#material = new Material(info, 'server', log);
     // As in etcd, also validate the certificate and key for outgoing connections at startup.
     if (info.clientCertFile !== '') new Material(info, 'client', log);
-    this.#requiresCertificate = info.trustedCaFile !== '' || info.clientCertAuth;
+    this.#requiresCertificate = info.trustedCaFile !== '';
+    assert(this.#requiresCertificate || !info.clientCertAuth, 'client-cert-auth has a CA file');
     this.#revoked =
       info.crlFile === ''
         ? null

@@ -4,7 +4,7 @@ import { X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import tls from 'node:tls';
-import { type PemBlock, readPem, writePem } from '../config/pem.ts';
+import { type PemBlock, readCaPem, readPem, writePem } from '../config/pem.ts';
 import { realTimeMs } from './certificate.ts';
 import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
 import { DerError, loadCertificate } from './x509.ts';
@@ -110,8 +110,7 @@ function systemCertificates(role: 'server' | 'client'): readonly string[] {
   const directories = directory ? directory.split(delimiter) : SYSTEM_DIRECTORIES;
   const paths = new Set([...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)]);
   const found = [...paths].flatMap(bundledCertificates);
-  // Safety: a server verifies clients only against the CA files found above. It never adds Node's
-  // bundled CAs, the keychain or NODE_EXTRA_CA_CERTS.
+  // A server uses these only to complete its own chain.
   if (role === 'server') return found;
   const hasNoStore = found.length === 0 && !file && !directory;
   return [
@@ -140,7 +139,7 @@ function filesOf(directory: string): readonly string[] {
 /** A file's certificates. As in Go, unreadable files and blocks with headers are skipped. */
 export function bundledCertificates(path: string): readonly string[] {
   try {
-    return certificatesIn(readPem(readFileSync(path)).blocks.filter(({ headers }) => !headers));
+    return certificatesIn(readCaPem(readFileSync(path)).blocks.filter(({ headers }) => !headers));
   } catch {
     return [];
   }

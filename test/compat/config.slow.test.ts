@@ -17,6 +17,10 @@ describe.runIf(exact)('startup has the same outcome and log lines as in etcd 3.7
       )
       // The default of --cors differs (A63).
       .map((line) => line.replace('"cors":[]', '"cors":["*"]'));
-    expect({ ...ours, lines }).toEqual(theirs);
+    // We log an unrecognized variable without its value.
+    const expected = theirs.lines.map((line) =>
+      line.replace(/("environment-variable":"\w+)=[^"]*/, '$1'),
+    );
+    expect({ ...ours, lines }).toEqual({ ...theirs, lines: expected });
   });
 });

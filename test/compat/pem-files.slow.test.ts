@@ -55,7 +55,8 @@ function saved(name: string, { text, story }: PemFile) {
   const isSame = save === undefined || (form === 'blank lines' && text.includes(':'));
   const [go, ours] = [join(folder, name), join(folder, isSame ? name : `${name}.saved`)];
   const bytes = isSame ? Buffer.from(text) : save(text);
-  writeFileSync(go, text);
+  // Indentation retires a CA in both programs.
+  writeFileSync(go, form === 'indented text' && name.endsWith('.ca') ? bytes : text);
   if (!isSame) writeFileSync(ours, bytes);
   return { go, ours, bytes, story: `${name} ${isSame ? '' : form} (${story})` };
 }

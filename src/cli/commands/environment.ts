@@ -36,9 +36,10 @@ export function withEnvironment(
     // As in etcd, an invalid value is ignored.
     if ('value' in read) values.set(flag.name, read.value);
   }
-  for (const [name, text] of Object.entries(environment)) {
+  for (const name of Object.keys(environment)) {
     if (!name.startsWith(`${prefix}_`) || known.has(name)) continue;
-    log.warn('unrecognized environment variable', { 'environment-variable': `${name}=${text}` });
+    // Safety: the value may be a password.
+    log.warn('unrecognized environment variable', { 'environment-variable': name });
   }
   const flag = (name: string): string => values.get(name) ?? call.flag(name);
   return {

@@ -81,3 +81,15 @@ it("the gateway resolves endpoint host names outside libuv's thread pool", async
   expect(await client.get('id')).toBe('member');
   expect(addresses.mock.calls.map(([name]) => name)).toContain('localhost');
 });
+
+it('the gateway refuses a CA file unless it has discovered endpoints to verify', async () => {
+  const ca = new Authority();
+  onTestFinished(() => rmSync(dirname(ca.certFile), { recursive: true }));
+  const flag = `--trusted-ca-file=${ca.certFile}`;
+  await expect(startProxy('gateway', flag)).rejects.toThrow('keeps no client out');
+  const { certFile, keyFile } = ca.issue({ names: ['etcd.test', '127.0.0.1'] });
+  await publish('verified', 0, { certFile, keyFile });
+  await using gateway = await startProxy('gateway', ...DISCOVERY, flag);
+  await using client = connect(gateway.url.replace('http', 'https'), { tls: { ca: ca.cert } });
+  expect(await client.get('id')).toBe('verified');
+});

@@ -8,7 +8,7 @@ import { joinHostPort } from '../../config/url.ts';
 import type { Log } from '../../log/log.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { socketLookup } from '../../platform/name-lookup.ts';
-import type { Call } from '../commands/command.ts';
+import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { type Address, endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
 
 const DIAL_TIMEOUT_MS = 2000;
@@ -29,7 +29,15 @@ interface Remote extends Address {
 }
 
 export async function startGateway(call: Call, log: Log): Promise<RunningProxy> {
-  const endpoints = await endpointsOf(call, call.flag('trusted-ca-file'), log);
+  const caFile = call.flag('trusted-ca-file');
+  if (caFile !== '' && call.flag('discovery-srv') === '') {
+    throw new CommandError(
+      Exit.ERROR,
+      '--trusted-ca-file verifies only the endpoints of --discovery-srv, and keeps no client out: ' +
+        'remove it, and set it on the members',
+    );
+  }
+  const endpoints = await endpointsOf(call, caFile, log);
   const remotes = endpoints.map(
     ({ url, priority }): Remote => ({
       ...parseAddress('endpoints', url),

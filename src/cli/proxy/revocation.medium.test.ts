@@ -149,3 +149,12 @@ describe.each(LISTENERS)('the %s port', (listener) => {
     }
   });
 });
+
+it('grpc-proxy refuses a revocation list without a CA file', async () => {
+  await expect(
+    startProxy('grpc-proxy', '--auto-tls', `--client-crl-file=${crlFile}`),
+  ).rejects.toThrow('--client-crl-file would have no effect');
+  await expect(startProxy('grpc-proxy', `--client-crl-file=${crlFile}`)).rejects.toThrow(
+    '--client-crl-file needs --trusted-ca-file',
+  );
+});

@@ -169,6 +169,8 @@ const needsMatchingKey = (observe: Observer, seen = 'ok') =>
   effect(observe, [alice.keyFile, seen], [stranger.keyFile, WRONG_KEY]);
 const verifiesServer = (observe: Observer, seen: string) =>
   effect(observe, [ca.certFile, seen], [otherCa.certFile, 'hangs up']);
+const needsCaFile = (options: EtcdOptions) =>
+  effect(starts(options), [true, expect.stringMatching(/needs --.*ca-file/)], [false, 'ok']);
 
 export const tlsSettings = {
   'cert-file': choosesCertificate(
@@ -197,11 +199,7 @@ export const tlsSettings = {
       [true, ['ok', expect.stringContaining('permission denied')]],
       [false, Array(2).fill(expect.stringContaining('user name is empty'))],
     ),
-    effect(
-      admits(['client'], { stranger, anonymous }, { trustedCaFile: '' }),
-      [true, { client: [] }],
-      [false, { client: ['stranger', 'anonymous'] }],
-    ),
+    needsCaFile({ ...CLIENT, trustedCaFile: '' }),
   ],
   'ext-gateway-cert-auth': effect(
     asUsers(async (etcd, tls) => {
@@ -261,13 +259,8 @@ export const tlsSettings = {
     ),
     verifiesServer(dialsPeer(), 'alice'),
   ],
-  // A CA file requires certificates too, so this setting makes a difference only without one. The
-  // entry above shows that it admits the right peer.
-  'peer-client-cert-auth': effect(
-    admits(['peer'], { stranger, anonymous }, { peerTrustedCaFile: '' }),
-    [true, { peer: [] }],
-    [false, { peer: ['stranger', 'anonymous'] }],
-  ),
+  // A CA file requires certificates by itself. The entry above shows whom it admits.
+  'peer-client-cert-auth': needsCaFile({ ...PEER, peerTrustedCaFile: '' }),
   'peer-crl-file': effect(
     peers,
     [revokesBob, { peer: ['alice'] }],

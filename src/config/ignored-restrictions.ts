@@ -1,0 +1,126 @@
+/**
+ * Recognizes a setting that restricts access among those that are not read: the flags and
+ * variables beside a configuration file, and the misspelled, misplaced or repeated ones. etcd
+ * ignores them all. A member refuses to start, unless the restriction is in effect anyway.
+ */
+
+import { DISTANCE_MAX, distance } from '../base/spelling.ts';
+import { ValueError } from '../base/value-error.ts';
+import {
+  defaultDraft,
+  type FlagName,
+  flagNames,
+  readFlag,
+  readYaml,
+  type Settings,
+  settingName,
+  specOf,
+} from './flags.ts';
+
+export interface Ignored {
+  /** A flag, a variable, or the dotted path of a key in the configuration file. */
+  readonly name: string;
+  /** The text of a flag or variable, or a YAML value. */
+  readonly value: unknown;
+  /** Returns the start of the error message, which says why the setting is not read. */
+  readonly problem: () => string;
+}
+
+interface Restriction {
+  readonly client: FlagName;
+  /** The setting for the peer port, unless `client` applies to both. */
+  readonly peer?: FlagName;
+  /** Other names in blocks, in old releases and in habit. */
+  readonly aliases?: readonly string[];
+}
+
+const RESTRICTIONS: readonly Restriction[] = [
+  { client: 'client-cert-auth', peer: 'peer-client-cert-auth', aliases: ['cert-auth'] },
+  {
+    client: 'trusted-ca-file',
+    peer: 'peer-trusted-ca-file',
+    aliases: ['ca-file', 'trusted-ca', 'client-ca-file', 'client-trusted-ca-file'],
+  },
+  { client: 'client-crl-file', peer: 'peer-crl-file', aliases: ['crl-file'] },
+  {
+    client: 'client-cert-allowed-cn',
+    peer: 'peer-cert-allowed-cn',
+    aliases: ['allowed-cn', 'cert-allowed-cn'],
+  },
+  {
+    client: 'client-cert-allowed-hostname',
+    peer: 'peer-cert-allowed-hostname',
+    aliases: ['allowed-hostname', 'cert-allowed-hostname'],
+  },
+  { client: 'cipher-suites' },
+  { client: 'tls-min-version' },
+  { client: 'host-whitelist' },
+  { client: 'cors' },
+];
+
+/** Returns the error for the first restriction in `ignored` that `config` lacks, or null. */
+export function ignoredRestrictionError(
+  ignored: readonly Ignored[],
+  config: Settings,
+  file: string | null,
+): string | null {
+  for (const { name, value, problem } of ignored) {
+    const meant = restrictionOf(name);
+    if (meant === undefined || isHarmless(meant, value, config)) continue;
+    const { yaml, fileOnly } = specOf(meant);
+    const place =
+      file === null && !fileOnly
+        ? `--${meant} or its variable`
+        : `${yaml ?? meant} in ${file ?? 'a configuration file'}`;
+    return `${problem()}, but it restricts access: set it only as ${place}, or remove it`;
+  }
+  return null;
+}
+
+/** Reduces a name to what survives a change of style, such as `ETCD_PEER_CRL_FILE` to `crlfile`. */
+function lettersOf(name: string): string {
+  return name
+    .toLowerCase()
+    .replace(/[^a-z0-9]/g, '')
+    .replace(/^(etcd)?(experimental)?(peer)?/, '');
+}
+
+/** Short names must match more closely, or unrelated ones would be taken for them. */
+const LETTERS_PER_TYPO = 5;
+
+function restrictionOf(path: string): FlagName | undefined {
+  const segments = path.split('.');
+  const typed = lettersOf(segments.at(-1) ?? '');
+  const distanceTo = (names: readonly string[]): number =>
+    Math.min(
+      ...names
+        .map(lettersOf)
+        .filter((name) => Math.abs(name.length - typed.length) <= DISTANCE_MAX)
+        .map((name) => distance(typed, name)),
+    );
+  // The other flags compete, because `client-cert-file` is only two edits from `client-crl-file`.
+  const typosMax = Math.min(DISTANCE_MAX, typed.length / LETTERS_PER_TYPO, distanceTo(flagNames));
+  const found = RESTRICTIONS.find(
+    ({ client, aliases = [] }) => distanceTo([client, ...aliases]) <= typosMax,
+  );
+  const isForPeers = /peer/i.test(segments.slice(-2).join());
+  return (isForPeers ? found?.peer : undefined) ?? found?.client;
+}
+
+/** Whether a value for the setting `name` restricts nothing that `config` allows. */
+function isHarmless(name: FlagName, value: unknown, config: Settings): boolean {
+  // A CA file requires certificates by itself.
+  if (name === 'client-cert-auth' && config.trustedCaFile !== '') return true;
+  if (name === 'peer-client-cert-auth' && config.peerTrustedCaFile !== '') return true;
+  if (value === null || value === '' || value === '*') return true;
+  const wanted = defaultDraft();
+  try {
+    if (typeof value === 'string') readFlag(wanted, name, value);
+    else if (!readYaml(wanted, name, value)) return false;
+  } catch (error) {
+    if (error instanceof ValueError) return false;
+    throw error;
+  }
+  const textIn = (settings: Settings): string => [settings[settingName(name)]].flat().sort().join();
+  return [config, defaultDraft()].some((settings) => textIn(settings) === textIn(wanted));
+}
