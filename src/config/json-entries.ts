@@ -4,7 +4,7 @@
  * `JSON.parse` on a whole file would hide duplicate keys and reorder numeric ones.
  */
 
-import { type YamlEntry, YamlMapping } from './yaml.ts';
+import { type YamlEntry, YamlMapping, YamlNumber } from './yaml.ts';
 
 const OPEN = /[ \t\r\n]*\{[ \t\r\n]*/y;
 const CLOSE = /[ \t\r\n]*\}/y;
@@ -14,6 +14,7 @@ const END = /[ \t\r\n]*$/y;
 const YAML_LONG_KEY = /\? /y;
 const YAML_COLON = /(\r?\n)?: /y;
 const YAML_NEXT = /[\r\n]+|$/y;
+const TTL = /[1-9]\d*/y;
 /** The deepest valid nesting is `{"name": {"key": {"base64": "…"}}}`. */
 const DEPTH_MAX = 3;
 
@@ -48,6 +49,11 @@ export function scanJsonEntries(text: string, entriesMax: number): YamlMapping |
     const offset = at;
     const key = string();
     expect(colon);
+    const start = at;
+    if (depth === 2 && key === 'ttl' && accept(TTL)) {
+      const digits = text.slice(start, at);
+      return { key, offset, value: new YamlNumber(digits, BigInt(digits)) };
+    }
     return { key, offset, value: depth < DEPTH_MAX && accept(OPEN) ? object(depth + 1) : string() };
   }
 

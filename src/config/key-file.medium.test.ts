@@ -41,6 +41,12 @@ it.each([
   ['"b": {"c": "d"}', 'the value of b must be text, not a mapping or list: use flat keys'],
   ['"b": ["c"]', 'the value of b must be text, not a mapping or list'],
   ['"b": "\\ud800"', 'the value of b contains an unpaired UTF-16 surrogate'],
+  ['"b": {"value": "c"}', 'the value of b must be text, not a mapping'],
+  ['"b": {"value": "c", "lease": "d"}', 'the lease of b needs a ttl'],
+  ['"b": {"value": "c", "ttl": 0}', 'the lease of b needs a ttl'],
+  ['"b": {"value": "c", "ttl": 1.5}', 'the lease of b needs a ttl'],
+  ['"b": {"value": "c", "ttl": 9000000001}', 'the lease of b needs a ttl'],
+  ['"b": {"value": "c", "ttl": 5, "lease": 1}', 'the lease of b must be named by text'],
   ['"a": "2"', 'the key a appears twice'],
   ['"b": {"key": {"base64": "YQ=="}, "value": "2"}', 'the key b appears twice'],
   ['"": "2"', 'a key must not be empty'],
@@ -91,4 +97,9 @@ it('a seed object is decoded and validated by the same rules as a key file', () 
   expect(pairsOfObject({ a: { base64: '/w' } }, 'seed')).toEqual([['a', Buffer.of(255)]]);
   expect(() => pairsOfObject({ a: 1 }, 'seed')).toThrow('seed: the value of a must be text');
   expect(() => pairsOfObject(new Map([['a', '1']]), 'seed')).toThrow('must be a plain object');
+});
+
+it('keys that share a lease must agree on its TTL', () => {
+  const entry = (ttl: number) => ({ value: '', ttl, lease: 'x' });
+  expect(() => pairsOfObject({ a: entry(5), b: entry(6) }, 'seed')).toThrow('has the ttl 5');
 });

@@ -1,11 +1,13 @@
 /**
  * The file format of `etcdctl export`, `etcdctl import` and the `seed` option: a JSON or YAML
  * mapping of keys to values. A binary value is `{"base64": "…"}`. An entry with a binary key is
- * `"any name": {"key": {"base64": "…"}, "value": …}`. Reading validates the whole file.
+ * `"any name": {"key": {"base64": "…"}, "value": …}`. A key that expires has the long form
+ * too: `{"value": …, "ttl": 30, "lease": "any name"}`. Reading validates the whole file.
  */
 
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
+import { limits } from '../base/limits.ts';
 import { ValueError } from '../base/value-error.ts';
 import { scanJsonEntries } from './json-entries.ts';
 import { errorAt, lineAt, MIB, readTextFile, type STDIN, type TextFile } from './text-file.ts';
@@ -25,8 +27,17 @@ const DIAGNOSED_JSON_LENGTH_MAX = 64 * 1024;
 /** A key longer than this is written in YAML's `? key` form, since `key:` has a length limit. */
 const YAML_IMPLICIT_KEY_MAX = 1000;
 
+const TTL_MAX = limits.leaseTtlSecondsMax;
+
 type Data = string | Uint8Array;
-export type Pair = readonly [key: Data, value: Data];
+export type Pair = readonly [key: Data, value: Data, lease?: PairLease];
+
+/** A lease to grant, with its TTL in seconds. Pairs that share a lease have the same object. */
+export interface PairLease {
+  readonly ttl: number;
+}
+
+type Refuse = (problem: string) => never;
 
 /**
  * Reads the key-value pairs of a file. Invalid content throws a `ValueError` that names the file,
@@ -86,30 +97,57 @@ function pairsOf<Entry extends { readonly key: string; readonly value: unknown }
   errorFor: (entry: Entry, cause: string) => ValueError,
 ): Pair[] {
   const seen = new Set<string>();
+  const leases = new Map<string, PairLease>();
   return entries.map((entry) => {
     const refuse = (part: string, problem: string): never => {
       throw errorFor(entry, `${part} ${shownKey(entry.key)} ${problem}`);
     };
-    const fields = fieldsOf(entry.value, ['key', 'value']);
-    // Only a binary key needs the `{key, value}` form. With a text key, the entry is more likely a
-    // nested mapping.
-    const isLongForm = fields !== null && typeof fields[0] === 'object';
-    const [givenKey, givenValue] = isLongForm ? fields : [entry.key, entry.value];
+    const long = longFormOf(entry.value);
+    const givenKey = long?.has('key') ? long.get('key') : entry.key;
+    const givenValue = long === null ? entry.value : long.get('value');
     const key = dataOf(givenKey, (problem) => refuse('the key', problem));
     if (key.length === 0) throw errorFor(entry, 'a key must not be empty');
     const identity = Buffer.from(key).toString('latin1');
     if (seen.has(identity)) refuse('the key', 'appears twice');
     seen.add(identity);
-    return [key, dataOf(givenValue, (problem) => refuse('the value of', problem))];
+    const value = dataOf(givenValue, (problem) => refuse('the value of', problem));
+    if (!long?.has('ttl') && !long?.has('lease')) return [key, value];
+    return [key, value, leaseOf(long, leases, (problem) => refuse('the lease of', problem))];
   });
 }
 
-function dataOf(given: unknown, refuse: (problem: string) => never): Data {
+/** Returns the fields of an entry that has more than a value, or null for any other entry. */
+function longFormOf(given: unknown): ReadonlyMap<string, unknown> | null {
+  const fields = fieldsOf(given, ['key', 'value', 'ttl', 'lease']);
+  if (fields === null || fields.size < 2 || !fields.has('value')) return null;
+  // Only a binary key needs that field. With a text key, the entry is more likely a nested mapping.
+  return fields.has('key') && typeof fields.get('key') !== 'object' ? null : fields;
+}
+
+function leaseOf(
+  fields: ReadonlyMap<string, unknown>,
+  named: Map<string, PairLease>,
+  refuse: Refuse,
+): PairLease {
+  const given = fields.get('ttl');
+  const name = fields.get('lease');
+  const ttl = given instanceof YamlNumber ? Number(given.value) : given;
+  if (typeof ttl !== 'number' || !Number.isInteger(ttl) || ttl < 1 || ttl > TTL_MAX) {
+    return refuse(`needs a ttl of 1 to ${TTL_MAX} seconds, without quotes`);
+  }
+  if (name === undefined) return { ttl };
+  if (typeof name !== 'string') return refuse('must be named by text: put it in quotes');
+  const lease = named.get(name) ?? { ttl };
+  named.set(name, lease);
+  return lease.ttl === ttl ? lease : refuse(`has the ttl ${lease.ttl} at an earlier key`);
+}
+
+function dataOf(given: unknown, refuse: Refuse): Data {
   if (typeof given === 'string') {
     return /\p{Surrogate}/u.test(given) ? refuse('contains an unpaired UTF-16 surrogate') : given;
   }
   if (types.isUint8Array(given)) return given;
-  const [base64] = fieldsOf(given, ['base64']) ?? [];
+  const base64 = fieldsOf(given, ['base64'])?.get('base64');
   if (typeof base64 === 'string') return decodeBase64(base64) ?? refuse('is not valid base64');
   const binary = 'write binary data as {"base64": "..."}';
   const isNested = typeof given === 'object' && given !== null && !(given instanceof YamlNumber);
@@ -130,16 +168,16 @@ function decodeBase64(text: string): Buffer | null {
   return given === canonical || given === canonical.replace(/={1,2}$/, '') ? bytes : null;
 }
 
-/** The values of a mapping that has exactly these fields, otherwise null. */
-function fieldsOf(given: unknown, names: readonly string[]): unknown[] | null {
+/** The fields of a mapping that has only these names, each at most once, otherwise null. */
+function fieldsOf(given: unknown, names: readonly string[]): ReadonlyMap<string, unknown> | null {
   if (typeof given !== 'object' || given === null || Symbol.iterator in given) return null;
   const entries =
     given instanceof YamlMapping
       ? given.entries.map(({ key, value }) => [key, value] as const)
       : Object.entries(given);
   const fields = new Map<string, unknown>(entries);
-  const isMatch = entries.length === names.length && names.every((name) => fields.has(name));
-  return isMatch ? names.map((name) => fields.get(name)) : null;
+  const isMatch = fields.size === entries.length && entries.every(([name]) => names.includes(name));
+  return isMatch ? fields : null;
 }
 
 /** A key for an error message: shortened, and quoted unless it is simple. */
@@ -149,11 +187,17 @@ export function shownKey(key: Data): string {
 }
 
 /** One entry of an exported file, without indentation or separator. */
-export function formatEntry(key: Uint8Array, value: Uint8Array, format: 'json' | 'yaml'): string {
+export function formatEntry(
+  key: Uint8Array,
+  value: Uint8Array,
+  expiry: { readonly ttl: number; readonly lease: string } | undefined,
+  format: 'json' | 'yaml',
+): string {
   const shown = textOrBase64(key);
   const content = textOrBase64(value);
   const name = toJson(typeof shown === 'string' ? shown : `base64:${shown.base64}`);
-  const body = toJson(typeof shown === 'string' ? content : { key: shown, value: content });
+  const long = { ...(typeof shown !== 'string' && { key: shown }), value: content, ...expiry };
+  const body = toJson(typeof shown === 'string' && expiry === undefined ? content : long);
   const isLong = format === 'yaml' && name.length > YAML_IMPLICIT_KEY_MAX;
   return isLong ? `? ${name}\n: ${body}` : `${name}: ${body}`;
 }

@@ -103,3 +103,97 @@ it('import reports how many keys were written when the quota runs out', async ()
   expect(err).toContain('database space exceeded');
   expect(await contentOf(etcd)).toHaveLength(256);
 });
+
+/** Returns each key's lease as its TTL and the keys that share it, or null. */
+async function leasesIn({ client }: Etcd): Promise<Record<string, string | null>> {
+  const found: Record<string, string | null> = {};
+  for await (const { key, lease } of client.range({ prefix: '' })) {
+    const { grantedTtl, keys } = await client.rpc.leaseTimeToLive({ id: lease, keys: true });
+    found[key] = lease === 0n ? null : `${grantedTtl} s, ${keys.length} keys`;
+  }
+  return found;
+}
+
+async function storeWithLeases(): Promise<Etcd> {
+  const etcd = await startEtcd({ time: 'manual', seed: { config: 'x' } });
+  const [shared, own] = [
+    await etcd.client.rpc.leaseGrant({ ttl: 100 }),
+    await etcd.client.rpc.leaseGrant({ ttl: 100 }),
+  ];
+  await etcd.client.put('a', 'x', { lease: shared.id });
+  await etcd.client.put(Buffer.of(255), Buffer.of(255), { lease: shared.id });
+  await etcd.client.put('lock', '', { lease: own.id });
+  return etcd;
+}
+
+/** To a client, this is the same as an expiry. */
+async function revokeAll({ client: { rpc } }: Etcd): Promise<void> {
+  for (const { id } of (await rpc.leaseLeases({})).leases) await rpc.leaseRevoke({ id });
+}
+
+function leasesWith(ttl: number) {
+  const shared = `${ttl} s, 2 keys`;
+  return { a: shared, config: null, lock: `${ttl} s, 1 keys`, '\udcff': shared };
+}
+
+describe('keys with leases', () => {
+  it.each(['json', 'yaml'])('keep their remaining TTL in %s, and expire', async (format) => {
+    await using source = await storeWithLeases();
+    await source.advance(40_000);
+    const { out } = await run(source, 'export', '--format', format);
+    await using imported = await startEtcd({ time: 'manual' });
+    expect(await run(imported, 'import', saved(out, format))).toMatchObject({ code: 0 });
+    await using seeded = await startEtcd({ time: 'manual', seed: saved(out, format) });
+    await seeded.reset();
+    for (const target of [imported, seeded]) {
+      expect(await contentOf(target)).toEqual(await contentOf(source));
+      expect(await leasesIn(target)).toEqual(leasesWith(60));
+      await target.advance(62_000);
+      expect(await target.dump()).toEqual({ config: 'x' });
+    }
+    const parse = (text: string) => parseKeyFile({ name: 'keys', text });
+    expect(parse(`# comment\n${out}`)).toEqual(parse(out));
+  });
+
+  it('keep their TTL in a seed from a snapshot', async () => {
+    await using source = await storeWithLeases();
+    const seed = join(directory, 'leases.db');
+    await run(source, 'snapshot', 'save', seed);
+    await using seeded = await startEtcd({ time: 'manual', seed });
+    expect(await leasesIn(seeded)).toEqual(leasesWith(100));
+  });
+
+  it('get the shortest TTL if the lease expires during the export', async () => {
+    await using source = await storeWithLeases();
+    const held = source.hold({ method: 'leaseTimeToLive' });
+    const exported = run(source, 'export', 'lock');
+    await held.reached();
+    await revokeAll(source);
+    held.release();
+    expect(JSON.parse((await exported).out)).toMatchObject({ lock: { value: '', ttl: 1 } });
+  });
+
+  it('are imported although their lease expires between two transactions', async () => {
+    const entry = { value: 'x', ttl: 5, lease: 'shared' };
+    const file = saved(JSON.stringify({ a: entry, b: entry }));
+    await using etcd = await startEtcd({ time: 'manual', maxTxnOps: 1 });
+    const held = etcd.hold({ method: 'put', key: 'b' });
+    const imported = run(etcd, 'import', file);
+    await held.reached();
+    await revokeAll(etcd);
+    held.release();
+    expect(await imported).toMatchObject({ code: 0 });
+    expect(await leasesIn(etcd)).toEqual({ b: '5 s, 1 keys' });
+  });
+
+  it('are transferred by the thousand', async () => {
+    const entries = Array.from({ length: 3000 }, (_, i) => [
+      `key${i}`,
+      { value: 'x', ttl: 600, lease: String(i % 1000) },
+    ]);
+    await using source = await startEtcd({ time: 'manual', seed: Object.fromEntries(entries) });
+    await using target = await startEtcd({ time: 'manual' });
+    await run(target, 'import', saved((await run(source, 'export')).out));
+    expect(Object.values(await leasesIn(target))).toEqual(Array(3000).fill('600 s, 3 keys'));
+  });
+});

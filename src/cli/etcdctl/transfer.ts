@@ -1,7 +1,10 @@
-/** The `export` and `import` commands. Leases, revisions and users are not transferred. */
+/** The `export` and `import` commands. Revisions and users are not transferred. */
 
+import { hexId } from '../../base/types.ts';
 import { ValueError } from '../../base/value-error.ts';
-import { BulkPutError, putAll, putBatch } from '../../client/kv/bulk-put.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import { BulkPutError, putPairs } from '../../client/kv/bulk-put.ts';
+import type { KeyValue } from '../../client/kv/pairs.ts';
 import {
   formatEntry,
   KEY_FILE_BYTES_MAX,
@@ -53,18 +56,46 @@ export const exportCommand: Command = {
         format === 'json' ? ['{\n  ', ',\n  ', '\n}\n'] : ['', '\n', '\n'];
       let keys = 0;
       let bytes = end.length;
-      for await (const pair of cluster.client().range({ prefix }, { pageSize: PAGE_SIZE })) {
-        const line =
-          (keys === 0 ? begin : between) + formatEntry(pair.keyBytes, pair.bytes, format);
-        out(line);
-        keys++;
-        bytes += Buffer.byteLength(line);
+      const ttls = new Map<bigint, number>();
+      for await (const page of pagesOf(cluster.client(), prefix)) {
+        await addTtls(cluster.client(), page, ttls);
+        for (const pair of page) {
+          const ttl = ttls.get(pair.lease);
+          const expiry = ttl === undefined ? undefined : { ttl, lease: hexId(pair.lease) };
+          const entry = formatEntry(pair.keyBytes, pair.bytes, expiry, format);
+          const line = (keys === 0 ? begin : between) + entry;
+          out(line);
+          keys++;
+          bytes += Buffer.byteLength(line);
+        }
       }
       out(keys === 0 ? '{}\n' : end);
       if (bytes > KEY_FILE_BYTES_MAX || keys > KEY_FILE_KEYS_MAX) err(TOO_LARGE_TO_IMPORT);
     });
   },
 };
+
+async function* pagesOf(client: EtcdClient, prefix: string): AsyncGenerator<readonly KeyValue[]> {
+  const page: KeyValue[] = [];
+  for await (const pair of client.range({ prefix }, { pageSize: PAGE_SIZE })) {
+    if (page.push(pair) === PAGE_SIZE) yield page.splice(0);
+  }
+  yield page;
+}
+
+/** Adds the remaining seconds of each lease in `page` that `ttls` lacks. */
+async function addTtls(
+  client: EtcdClient,
+  page: readonly KeyValue[],
+  ttls: Map<bigint, number>,
+): Promise<void> {
+  const ids = new Set(page.map(({ lease }) => lease).filter((id) => id !== 0n && !ttls.has(id)));
+  const add = async (id: bigint): Promise<void> => {
+    // A lease that has expired since the export's revision reports -1. Its keys must expire too.
+    ttls.set(id, Math.max(1, (await client.rpc.leaseTimeToLive({ id })).ttl));
+  };
+  await Promise.all([...ids].map(add));
+}
 
 export const importCommand: Command = {
   use: 'import [file]',
@@ -79,8 +110,7 @@ export const importCommand: Command = {
     await withCluster(given, (cluster) =>
       interruptible(async (signal) => {
         try {
-          const client = cluster.client();
-          await putAll((batch) => putBatch(client, batch), pairs, signal);
+          await putPairs(cluster.client(), pairs, signal);
         } catch (error) {
           if (!(error instanceof BulkPutError)) throw error;
           cluster.call.err(`import incomplete: ${error.progress}\n`);

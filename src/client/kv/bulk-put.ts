@@ -1,7 +1,7 @@
 /** Writes many keys in transactions that fit the server's limits. Only each batch is atomic. */
 
 import { errors } from '../../base/errors.ts';
-import { type Pair, shownKey } from '../../config/key-file.ts';
+import { type Pair, type PairLease, shownKey } from '../../config/key-file.ts';
 import type { EtcdClient } from '../client.ts';
 import { ClientError } from '../errors.ts';
 import { op } from './txn.ts';
@@ -9,6 +9,7 @@ import { op } from './txn.ts';
 /** The batch limits fit within etcd's default --max-txn-ops and --max-request-bytes. */
 const BATCH_OPS_MAX = 128;
 const BATCH_BYTES_MAX = 1024 * 1024;
+const LEASE_ATTEMPTS_MAX = 3;
 
 /** A bulk write that stopped early. `cause` is the failed call's error or the abort reason. */
 export class BulkPutError extends Error {
@@ -50,14 +51,64 @@ export async function putAll(
   }
 }
 
-/** Writes one batch through `client`. Used as the `commit` callback of `putAll`. */
-export function putBatch(client: EtcdClient, batch: readonly Pair[]): Promise<unknown> {
-  const [first] = batch;
+/**
+ * Writes `pairs` through `client`. Keys with a lease go last, and a lease is granted with the first
+ * batch that needs it, so that the write uses up little of its TTL.
+ */
+export function putPairs(
+  client: EtcdClient,
+  pairs: readonly Pair[],
+  signal?: AbortSignal,
+): Promise<void> {
+  const byLease = new Map<PairLease | undefined, Pair[]>([[undefined, []]]);
+  for (const pair of pairs) {
+    const group = byLease.get(pair[2]);
+    if (group === undefined) byLease.set(pair[2], [pair]);
+    else group.push(pair);
+  }
+  const ids = new Map<PairLease | undefined, bigint>();
+  return putAll((batch) => putLeased(client, batch, ids), [...byLease.values()].flat(), signal);
+}
+
+/** Grants the leases that `ids` lacks, and writes one batch. */
+async function putLeased(
+  client: EtcdClient,
+  batch: readonly Pair[],
+  ids: Map<PairLease | undefined, bigint>,
+): Promise<unknown> {
+  const leases = [...new Set(batch.flatMap(([, , lease]) => lease ?? []))];
+  const grant = async (lease: PairLease): Promise<void> => {
+    ids.set(lease, (await client.rpc.leaseGrant({ ttl: lease.ttl })).id);
+  };
+  const replaceIfExpired = async (lease: PairLease): Promise<void> => {
+    const { ttl } = await client.rpc.leaseTimeToLive({ id: ids.get(lease) ?? 0n });
+    if (ttl < 0) await grant(lease);
+  };
+  await Promise.all(leases.filter((lease) => !ids.has(lease)).map(grant));
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await putBatch(client, batch, ids);
+    } catch (error) {
+      const isExpired = error instanceof ClientError && error.text === errors.leaseNotFound.message;
+      if (!isExpired || attempt === LEASE_ATTEMPTS_MAX) throw error;
+      // A short lease can expire between two of its batches. Its earlier keys have gone with it.
+      await Promise.all(leases.map(replaceIfExpired));
+    }
+  }
+}
+
+function putBatch(
+  client: EtcdClient,
+  batch: readonly Pair[],
+  ids: ReadonlyMap<PairLease | undefined, bigint>,
+): Promise<unknown> {
+  const puts = batch.map(([key, value, lease]) => [key, value, { lease: ids.get(lease) }] as const);
+  const [first] = puts;
   // Use a plain put: a transaction's overhead could push a large value over the size limit.
   if (first !== undefined && batch.length === 1) return client.put(...first);
   return client
     .txn()
-    .do(...batch.map((pair) => op.put(...pair)))
+    .do(...puts.map((put) => op.put(...put)))
     .commit();
 }
 

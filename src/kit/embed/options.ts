@@ -77,7 +77,7 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
   readonly keepAlive?: boolean;
   /**
    * Initial keys: an object, a JSON or YAML file as `etcdctl export` writes it, or a snapshot
-   * (`.db`), whose current keys and values are used. Ignored if the store has ever had a key.
+   * (`.db`), whose current keys, values and TTLs are used. Ignored if the store has ever had a key.
    * Default: no keys.
    */
   readonly seed?: Seed;

@@ -12,6 +12,7 @@ import { Exclusive } from '../../../base/exclusive.ts';
 import type { LeaseId } from '../../../base/types.ts';
 import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
+import { putPairs } from '../../../client/kv/bulk-put.ts';
 import type { ConnectOptions } from '../../../client/transport/connection.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import type { Pair } from '../../../config/key-file.ts';
@@ -37,7 +38,7 @@ import { LeaseHolders } from '../leases/holders.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
 import { Checkpoints } from '../state/checkpoints.ts';
-import { readSeed, writeSeed } from '../state/contents.ts';
+import { readSeed } from '../state/contents.ts';
 import { copyStore } from '../state/copy-store.ts';
 import { type Certificate, enableAuth, rootLogin, writeCertificate } from '../state/credentials.ts';
 import { withLocalClient } from '../state/local-client.ts';
@@ -202,7 +203,7 @@ export class Group {
     if (this.#baseline !== null) return adoptPeerUrls(member, host.settings);
     if (this.#seed.length === 0 && !auth) return;
     await withLocalClient(member, async (client) => {
-      if (member.replica.view().store.revision === 1) await writeSeed(client, this.#seed);
+      if (member.replica.view().store.revision === 1) await putPairs(client, this.#seed);
       if (auth) await enableAuth(client, auth);
     });
     if (this.isCluster) await Promise.all(this.hosts.map((each) => this.catchUp(each)));

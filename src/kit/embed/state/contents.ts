@@ -3,19 +3,27 @@
 import { isUtf8 } from 'node:buffer';
 import { extname } from 'node:path';
 import { must } from '../../../base/assert.ts';
+import { bucketOf, buckets } from '../../../base/buckets.ts';
 import type { Row } from '../../../base/ports.ts';
 import { ValueError } from '../../../base/value-error.ts';
 import { openBboltFile } from '../../../bbolt/source.ts';
 import type { EtcdClient } from '../../../client/client.ts';
-import { putAll, putBatch } from '../../../client/kv/bulk-put.ts';
 import { type KeyValue, pairOf } from '../../../client/kv/pairs.ts';
 import { changesOf } from '../../../client/watch/history.ts';
-import { type Pair, pairsOfObject, readKeyFile, textOrBase64 } from '../../../config/key-file.ts';
+import { decodeLease } from '../../../codec/gen/leasepb.ts';
+import { decode } from '../../../codec/wire.ts';
+import {
+  type Pair,
+  type PairLease,
+  pairsOfObject,
+  readKeyFile,
+  textOrBase64,
+} from '../../../config/key-file.ts';
 import { parseRecordKey } from '../../../mvcc/record.ts';
 import { systemDisk } from '../../../platform/disk.ts';
 import { rowsIn } from '../../../replica/snapshot/snapshot-file.ts';
 
-/** Text, bytes, or an entry with a binary key, in the form that `etcdctl export` writes. */
+/** Text, bytes, or an entry with a binary key or a TTL, in the form that `etcdctl export` writes. */
 export type SeedValue =
   | string
   | Uint8Array
@@ -23,6 +31,14 @@ export type SeedValue =
   | {
       readonly key: { readonly base64: string };
       readonly value: string | { readonly base64: string };
+    }
+  | {
+      readonly key?: { readonly base64: string };
+      readonly value: string | { readonly base64: string };
+      /** Seconds until the key expires. */
+      readonly ttl: number;
+      /** Any name. Keys with the same name share one lease. */
+      readonly lease?: string;
     };
 
 /** Values by key, or the path of a `.json`, `.yaml` or `.db` file. */
@@ -45,13 +61,10 @@ export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
   throw new ValueError(`seed ${seed} must end with .json, .yaml, .yml or .db`);
 }
 
-export function writeSeed(client: EtcdClient, pairs: readonly Pair[]): Promise<void> {
-  return putAll((batch) => putBatch(client, batch), pairs);
-}
-
 async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
   const file = await systemDisk.open(path, 'read');
   const present = new Map<string, KeyValue>();
+  const leases = new Map<bigint, PairLease>();
   try {
     const record = ({ key, value }: Row): void => {
       const pair = pairOf(value);
@@ -60,13 +73,21 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
       else present.set(name, pair);
     };
     const items = (await openBboltFile(file)).all();
-    for await (const _ of rowsIn({ items, record, yieldToLoop: async () => undefined }));
+    for await (const rows of rowsIn({ items, record, yieldToLoop: async () => undefined })) {
+      if (rows.length === 0 || bucketOf(rows.keyAt(0)) !== buckets.lease) continue;
+      for (const { value } of rows) {
+        const { id, ttl, remainingTtl } = decode(decodeLease, value);
+        leases.set(id, { ttl: remainingTtl || ttl });
+      }
+    }
   } catch (cause) {
     throw new ValueError(`seed ${path} is not an etcd snapshot`, { cause });
   } finally {
     await file.close();
   }
-  return [...present.values()].map(({ keyBytes, bytes }) => [keyBytes, bytes]);
+  return [...present.values()].map(({ keyBytes, bytes, lease }) =>
+    lease === 0n ? [keyBytes, bytes] : [keyBytes, bytes, leases.get(lease) ?? { ttl: 1 }],
+  );
 }
 
 export async function dumpOf(client: EtcdClient): Promise<Record<string, SeedValue>> {
