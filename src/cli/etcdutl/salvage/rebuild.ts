@@ -2,7 +2,7 @@
 
 import { dirname } from 'node:path';
 import { ROOT } from '../../../auth/auth-store.ts';
-import { buckets, metaRows, rowKey } from '../../../base/buckets.ts';
+import { metaRows } from '../../../base/buckets.ts';
 import type { Engine } from '../../../base/ports.ts';
 import { finish } from '../../../base/steps.ts';
 import { EMPTY_KEY, hexId, type Key, type LeaseId } from '../../../base/types.ts';
@@ -178,6 +178,7 @@ async function finishDraft(draft: Draft, { keepUncertain, signal }: RebuildOptio
   const { engine, state } = target;
   const { store, rows } = state;
   removeLost(state, draft, keepUncertain);
+  keepAuthOn(state, draft);
   let { revision } = store;
   if (losses.isHistoryBroken) {
     store.compact(revision);
@@ -198,7 +199,7 @@ function removeLost(
   { losses, recreated }: Draft,
   keepUncertain: boolean,
 ): void {
-  const { store, lessor, auth, rows } = state;
+  const { store, lessor } = state;
   const keys: Key[] = [];
   for (const [key, loss] of losses.keys) {
     const isKept = keepUncertain && loss.state === 'uncertain';
@@ -224,12 +225,29 @@ function removeLost(
       losses.add('lease', hexId(id), `recreated with a TTL of ${RECREATED_TTL_SECONDS} seconds`);
     }
   }
-  if (auth.enabled && !auth.hasRole(ROOT, ROOT)) {
-    rows.put(rowKey(buckets.auth, 'authEnabled'), Uint8Array.of(0));
-    losses.add('auth', 'authEnabled', 'authentication is off in the snapshot, which lacks root');
-  } else if (losses.authEnabled !== null) {
-    const [is, other] = auth.enabled ? ['on', 'off'] : ['off', 'on'];
-    const reason = `authentication is ${is} in the snapshot, and may have been ${other}`;
-    losses.add('auth', 'authEnabled', reason, auth.enabled ? 'uncertain' : losses.authEnabled);
-  }
 }
+
+/** Safety: damage never turns authentication off. */
+function keepAuthOn({ auth }: StateMachine, { losses, digest }: Draft): void {
+  const doubt = losses.authEnabled;
+  // The auth revision is 1 until the first user or role is added.
+  const mayHaveBeenOn = doubt === 'lost' && digest?.totals['auth revision'] !== 1;
+  const isOn = auth.enabled || mayHaveBeenOn;
+  if (isOn && !auth.hasRole(ROOT, ROOT)) {
+    const hashedPassword = Buffer.from(NO_PASSWORD_MATCHES).toString('base64');
+    auth.addUser({ name: ROOT, password: '', hashedPassword, options: null });
+    auth.grantRole(ROOT, ROOT);
+    losses.add('auth', 'root password', ROOT_RECREATED);
+  }
+  if (isOn) auth.enable();
+  if (doubt === null) return;
+  const [is, other] = isOn ? ['on', 'off'] : ['off', 'on'];
+  const reason = `authentication is ${is} in the snapshot, and may have been ${other}`;
+  losses.add('auth', 'authEnabled', reason, isOn ? 'uncertain' : doubt);
+}
+
+/** This is no bcrypt hash. The option `noPassword` would keep a password from being set later. */
+const NO_PASSWORD_MATCHES = '!';
+const ROOT_RECREATED =
+  'authentication is on, and root is recreated without a valid password. To set one, log in ' +
+  'with a certificate for the name root: see "Resetting the root password" in the manual';
