@@ -71,7 +71,7 @@ function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
       } catch (cause) {
         if (!isUnsupported(cause)) throw cause;
         const message = `the file system of ${path} cannot sync a directory, which a data directory needs`;
-        throw Object.assign(new Error(message, { cause }), { code: codeOf(cause) });
+        throw Object.assign(new Error(message), { code: codeOf(cause) });
       } finally {
         fs.closeSync(fd);
       }
@@ -115,9 +115,18 @@ export async function storeNames(disk: Disk, created: readonly string[]): Promis
  * Some, like VirtualBox's shared folders, cannot sync a directory.
  */
 export async function syncOutputDir(path: string): Promise<void> {
-  await systemDisk.syncDir(path).catch((cause: unknown) => {
-    if (!isUnsupported(cause)) throw cause;
-  });
+  await trySyncDir(path);
+}
+
+/** Syncs a directory. Resolves with false if its file system cannot. */
+export async function trySyncDir(path: string): Promise<boolean> {
+  try {
+    await systemDisk.syncDir(path);
+    return true;
+  } catch (cause) {
+    if (isUnsupported(cause)) return false;
+    throw cause;
+  }
 }
 
 function isDir(path: string): boolean {

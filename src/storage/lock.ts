@@ -12,6 +12,7 @@ import { closeSync, fstatSync, mkdirSync, openSync, readdirSync, rmSync, statSyn
 import { mkdtemp, rm, symlink } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { unsandboxed } from '../base/unsandboxed.ts';
+import { systemDisk } from '../platform/disk.ts';
 
 export type Unlock = () => Promise<void>;
 
@@ -29,7 +30,9 @@ export async function tryLock(dir: string): Promise<Unlock | null> {
   try {
     const others = readdirSync(dir).filter((name) => CLAIM.test(name) && name !== own.name);
     if (others.some((name) => isHeldHere(dir, name))) return null;
-    unlock = await lockLevel(dir).catch(() => {
+    unlock = await lockLevel(dir).catch(async () => {
+      // LevelDB syncs the directory too, but its error does not say that this is what failed.
+      await systemDisk.syncDir(dir);
       // The lock's database holds no data, so if it is damaged, recreate it rather than fail.
       const files = readdirSync(dir).filter((name) => /^(CURRENT|MANIFEST|LOG|\d)/i.test(name));
       for (const name of files) rmSync(join(dir, name), { force: true });

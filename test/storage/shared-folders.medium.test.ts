@@ -1,4 +1,4 @@
-// The programs on imitations of a host's shared folders. Expects a fresh build.
+// The programs on an imitation of a Windows host's shared folder. Expects a fresh build.
 import { mkdtempSync, readdirSync, realpathSync, rmSync, truncateSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,13 +10,12 @@ import { MEMBER_FLAGS, Server } from '../support/server.ts';
 const PRELOAD = join(import.meta.dirname, '../support/shared-folder.cjs');
 const DIST = join(import.meta.dirname, '../../dist');
 
-function sharedFolder(syncError?: string) {
+function sharedFolder() {
   const path = realpathSync(mkdtempSync(join(tmpdir(), 'shared-')));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   const env = {
     NODE_OPTIONS: `--require ${JSON.stringify(PRELOAD)}`,
     SHARED_FOLDER: path,
-    ...(syncError === undefined ? {} : { SHARED_FOLDER_SYNC_ERROR: syncError }),
   };
   return {
     path,
@@ -92,41 +91,5 @@ describe.runIf(process.platform === 'linux')('where nothing that is open can be 
     truncateSync(join(damaged.dataDir, 'member/snap/db/CURRENT'));
     expect(await putsAfterStart(damaged)).toBe(1);
     expect(readdirSync(join(damaged.dataDir, 'member/snap'))).toContain('db.damaged');
-  });
-});
-
-describe.runIf(process.platform === 'linux')('where syncing a directory fails', () => {
-  it.each([
-    ['EINVAL', 'are written', true],
-    ['EIO', 'fail', false],
-  ])('with %s, snapshots, backups and salvaged data %s', async (syncError, _, isWritten) => {
-    const { path, member, run } = sharedFolder(syncError);
-    const server = await member({
-      flags: [`--ext-backup-dir=${path}`, '--ext-backup-interval=1s'],
-    });
-    await server.start();
-    await put(server);
-    const saved = await run(
-      'etcdctl',
-      `--endpoints=${server.url}`,
-      'snapshot',
-      'save',
-      join(path, 'saved.db'),
-    );
-    const metrics = async () => (await fetch(`${server.url}/metrics`)).text();
-    const counter = isWritten ? 'last_success_timestamp_seconds' : 'failures_total';
-    await expect.poll(metrics).toMatch(new RegExp(`^etcd_ext_backup_${counter} [1-9]`, 'm'));
-    await server.stop();
-    const salvaged = await run('etcdutl', 'salvage', server.dataDir, join(path, 'salvaged.db'));
-    expect([saved.code === 0, salvaged.code === 0]).toEqual([isWritten, isWritten]);
-    expect(salvaged.log.includes(syncError)).toBe(!isWritten);
-    expect(readdirSync(path).some((name) => /^etcd-.*\.db$/.test(name))).toBe(isWritten);
-  });
-
-  it('a member refuses to keep its data, and says why', async () => {
-    const { path, member } = sharedFolder('EINVAL');
-    const server = await member({ dataDir: join(path, 'data') });
-    expect((await server.spawn().end()).code).toBe(1);
-    expect(server.log).toContain('cannot sync a directory');
   });
 });

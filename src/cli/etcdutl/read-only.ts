@@ -7,7 +7,7 @@ import { accessSync, constants, statSync } from 'node:fs';
 import { mkdtemp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemDisk } from '../../platform/disk.ts';
+import { systemDisk, trySyncDir } from '../../platform/disk.ts';
 import { EngineError } from '../../storage/errors.ts';
 import { FORMAT_FILE, generationPath } from '../../storage/format.ts';
 import { legacyGeneration } from '../../storage/legacy.ts';
@@ -22,7 +22,7 @@ export interface ReadOnly {
   readonly walDir?: string;
   /** How long to wait for a running member to stop; 0 waits indefinitely. */
   readonly timeoutMs: number;
-  /** Where the scratch directory is made. Default: the system's temporary directory. */
+  /** The preferred place for the scratch directory. Default: the system's temporary directory. */
   readonly scratchIn?: string;
   readonly signal: AbortSignal;
 }
@@ -35,7 +35,7 @@ export async function whileStopped<T>(
   source: ReadOnly,
   read: (scratch: string) => Promise<T>,
 ): Promise<T> {
-  const scratch = await mkdtemp(join(source.scratchIn ?? tmpdir(), 'etcdutl-'));
+  const scratch = await makeScratch(source.scratchIn);
   const unlocks: Unlock[] = [];
   try {
     for (const file of await lockFilesOf(source.database)) {
@@ -49,6 +49,23 @@ export async function whileStopped<T>(
     for (const unlock of unlocks) await unlock();
     await systemDisk.remove(scratch);
   }
+}
+
+/** LevelDB syncs its directory even for scratch data, which a shared folder may not support. */
+async function makeScratch(preferred = tmpdir()): Promise<string> {
+  for (const parent of new Set([preferred, tmpdir()])) {
+    const scratch = await mkdtemp(join(parent, 'etcdutl-'));
+    let isUsable = false;
+    try {
+      isUsable = await trySyncDir(scratch);
+    } finally {
+      if (!isUsable) await systemDisk.remove(scratch);
+    }
+    if (isUsable) return scratch;
+  }
+  throw new Error(
+    `the file system of ${tmpdir()} cannot sync a directory: set TMPDIR to a local one`,
+  );
 }
 
 const CHANGED = 'its files changed while they were read; stop the member first';
