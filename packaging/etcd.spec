@@ -10,6 +10,7 @@ Requires: #DEPENDS#
 Requires(pre): shadow-utils
 AutoReqProv: no
 %global __os_install_post %{nil}
+%global keep_running /run/systemd/system/etcd.service.d/keep-running.conf
 %global debug_package %{nil}
 %global _build_id_links none
 # The default level of gzip takes several times as long for the large executable.
@@ -27,11 +28,23 @@ exit 0
 
 %post
 #INSTALL_SAMPLE#
+#CHECK_MEMBER#
 if [ -d /run/systemd/system ]; then
-  systemctl daemon-reload
-  if [ -e /etc/systemd/system/etcd.service ] && systemctl --quiet is-active etcd.service; then
+  if ! check_member; then
+    # The script of the former package restarts the member next, unless systemd refuses that.
+    mkdir -p /run/systemd/system/etcd.service.d
+    printf '[Unit]\nRefuseManualStop=yes\n' >%{keep_running}
+  elif [ -e /etc/systemd/system/etcd.service ] && systemctl --quiet is-active etcd.service; then
     echo 'etcd: to run this release, restart one member at a time: systemctl restart etcd'
   fi
+  systemctl daemon-reload
+fi
+exit 0
+
+%posttrans
+if [ -e %{keep_running} ]; then
+  rm %{keep_running}
+  systemctl daemon-reload
 fi
 exit 0
 

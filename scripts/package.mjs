@@ -411,6 +411,7 @@ function sharedScripts() {
     USER: read('user.sh'),
     KEEP_UNIT: read('keep-unit.sh'),
     OTHER_ETCD: read('other-etcd.sh'),
+    CHECK_MEMBER: read('check-member.sh'),
     INSTALL_SAMPLE: read('sample.sh'),
   };
 }

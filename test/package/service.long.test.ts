@@ -266,6 +266,29 @@ describe('an upgrade', () => {
     expect(await host.sh('stat -c %h /usr/bin/etcd')).toBe('3');
   });
 
+  it.each([
+    ['deb', `${APT} install`, 'dpkg --configure etcd', 'failed'],
+    ['rpm', `${RPM} --upgrade`, ':', 'installed'],
+  ])(
+    'of the %s leaves a member running whose settings it refuses',
+    async (kind, install, finish, outcome) => {
+      const host = await network.boot(files);
+      await provideNode(host);
+      await host.sh(`${install} /srv/old.${kind}; echo 'client-cert-auth: true' >>${CONFIG}`);
+      const upgrade = `${install} /srv/etcd.${kind} >/root/said 2>&1 && echo installed >>/root/said ||
+      echo failed >>/root/said`;
+      expect(await restarts(host, upgrade)).toBe(false);
+      expect(await host.sh('cat /root/said')).toMatch(
+        new RegExp(
+          `client-cert-auth is misspelled or misplaced.*was not restarted.*${outcome}$`,
+          's',
+        ),
+      );
+      const cure = `sed -i /^client-cert-auth/d ${CONFIG}; systemctl restart etcd; ${finish}`;
+      expect(await restarts(host, cure)).toBe(true);
+    },
+  );
+
   it('of the deb does not start a member that was stopped', async () => {
     const host = await boot();
     await host.sh(`systemctl enable etcd; ${APT} install /srv/next.deb`);
