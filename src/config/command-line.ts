@@ -34,7 +34,12 @@ import {
 import { goQuote, parseBool } from './go-text.ts';
 import { type Ignored, ignoredRestrictionError } from './ignored-restrictions.ts';
 import { featureGateNames, featureGateSpecs } from './kinds.ts';
-import { clusterMistakes, ignoredVariableFiles, withVariablesHint } from './mistakes.ts';
+import {
+  clusterMistakes,
+  ignoredVariableFiles,
+  variablesOfService,
+  withVariablesHint,
+} from './mistakes.ts';
 import { type LogNote, note, redactedArguments, redactedValue } from './note.ts';
 import {
   ignoredFlags,
@@ -480,7 +485,12 @@ function fromFile(state: ParseState, path: string, readFile: (path: string) => s
     const exitCode = result.failure.kind === 'panic' ? 2 : 1;
     return { kind: 'stop', stderr: `${result.failure.message}\n`, exitCode };
   }
-  const ignored = [...result.unread, ...flags, ...variablesOf(state.env, why)];
+  const ignored = [
+    ...result.unread,
+    ...flags,
+    ...variablesOf(state.env, why),
+    ...variablesOfService(path, readFile),
+  ];
   const message = ignoredRestrictionError(ignored, draft, path);
   if (message !== null) return { kind: 'error', message, logReady: false };
   notes.push(...result.notes);

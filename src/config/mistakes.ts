@@ -2,6 +2,7 @@
 
 import { ValueError } from '../base/value-error.ts';
 import type { Settings } from './flags.ts';
+import type { Ignored } from './ignored-restrictions.ts';
 import { type LogNote, note } from './note.ts';
 import { initialClusterUrls } from './start.ts';
 import { splitUrl } from './url.ts';
@@ -10,7 +11,8 @@ type Members = ReadonlyMap<string, readonly string[]>;
 
 /** The units of other etcd packages read these files, so guides tell users to edit them. */
 const VARIABLE_FILES = ['/etc/default/etcd', '/etc/etcd/etcd.conf', '/etc/sysconfig/etcd'];
-const ASSIGNMENT = /^[ \t]*(?:export )?(ETCD_\w+|DAEMON_ARGS)=/gm;
+const PACKAGED_CONFIG = '/etc/etcd/etcd.conf.yml';
+const ASSIGNMENT = /^[ \t]*(?:export )?(ETCD_\w+|DAEMON_ARGS)=["']?([^"'\s]*)/gm;
 /** Limit: how many variables a warning names. */
 const NAMES_MAX = 20;
 const LOCAL_HOST = /^(localhost|127\.[\d.]+|0\.0\.0\.0|::1?)$/i;
@@ -27,16 +29,33 @@ export function withVariablesHint(error: string, text: string): string {
   );
 }
 
-/** Warns of the files of variables that a member with the configuration file `path` ignores. */
-export function ignoredVariableFiles(path: string, readFile: (path: string) => string): LogNote[] {
-  return VARIABLE_FILES.flatMap((file) => {
-    let text: string;
+/** Returns the text of each file of variables that exists, by its path. */
+function variableFiles(readFile: (path: string) => string): [file: string, text: string][] {
+  return VARIABLE_FILES.flatMap((file): [string, string][] => {
     try {
-      text = readFile(file);
+      return [[file, readFile(file)]];
     } catch {
       // A member does not need these files, and most hosts have none.
       return [];
     }
+  });
+}
+
+/** Lists the variables in those files, if `path` is the packaged member's, for which they are meant. */
+export function variablesOfService(path: string, readFile: (path: string) => string): Ignored[] {
+  if (path !== PACKAGED_CONFIG) return [];
+  return variableFiles(readFile).flatMap(([file, text]) =>
+    [...text.matchAll(ASSIGNMENT)].map(([, name = '', value]) => ({
+      name,
+      value,
+      problem: () => `${name} in ${file} is not read`,
+    })),
+  );
+}
+
+/** Warns of the files of variables that a member with the configuration file `path` ignores. */
+export function ignoredVariableFiles(path: string, readFile: (path: string) => string): LogNote[] {
+  return variableFiles(readFile).flatMap(([file, text]) => {
     const settings = text.replace(/^.*(ETCD_CONFIG_FILE|-config-file).*/gm, '');
     const variables = variablesIn(settings).slice(0, NAMES_MAX);
     if (variables.length === 0) return [];

@@ -123,6 +123,22 @@ describe('beside a configuration file', () => {
   });
 });
 
+it.each([
+  ['/etc/etcd/etcd.conf.yml', OPEN, 'fail'],
+  ['/etc/etcd/etcd.conf.yml', CLOSED, 'run'],
+  ['another-member.yml', OPEN, 'run'],
+])(
+  'a restriction in /etc/default/etcd stops only a packaged member that lacks it (%#)',
+  (path, text, kind) => {
+    const variables = '#ETCD_CLIENT_CRL_FILE=crl\nETCD_TRUSTED_CA_FILE="ca"\n';
+    const files: Record<string, string> = { [path]: text, '/etc/default/etcd': variables };
+    const parsed = parseCommandLine([`--config-file=${path}`], {}, (name) => files[name] ?? '');
+    expect(parsed.kind).toBe(kind);
+    const error = 'ETCD_TRUSTED_CA_FILE in /etc/default/etcd is not read';
+    expect(JSON.stringify(parsed).includes(error)).toBe(kind === 'fail');
+  },
+);
+
 describe('an unrecognized variable', () => {
   it.each([
     ['ETCD_CLIENT_CERT_AUHT', '--client-cert-auth'],
