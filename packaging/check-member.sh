@@ -4,7 +4,8 @@
 check_member() {
   pid=$(systemctl show --property=MainPID --value etcd.service) || pid=0
   [ "$pid" != 0 ] || return 0
-  /usr/bin/etcdutl check-config --pid "$pid" >/dev/null || {
+  # The etcdutl of Go may be earlier on the PATH.
+  PATH=/usr/bin:$PATH etcdutl check-conf --pid "$pid" >/dev/null || {
     status=$?
     echo 'etcd: the member was not restarted, and still runs the former release.' >&2
     echo 'etcd: correct any error above, and then run: systemctl restart etcd' >&2

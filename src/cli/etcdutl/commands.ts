@@ -18,7 +18,7 @@ import { interruptible } from '../commands/interruptible.ts';
 import { manualCommand } from '../commands/manual.ts';
 import { progressOf } from '../commands/progress.ts';
 import { dataDirFlag, onlyArg } from './arguments.ts';
-import { checkConfigCommand } from './check-config.ts';
+import { checkConfCommand } from './check-conf.ts';
 import { consoleLog } from './console-log.ts';
 import { defragment } from './defragment.ts';
 import { hashOfDatabase, hashOfFile } from './hash-kv.ts';
@@ -266,7 +266,7 @@ export const etcdutl: Program = {
   isTerse: true,
   hints: HINTS,
   commands: [
-    checkConfigCommand,
+    checkConfCommand,
     completionCommand('etcdutl'),
     defragCommand,
     hashKvCommand,

@@ -1,4 +1,4 @@
-// `etcdutl check-config` agrees with a start of the member. Expects a fresh build.
+// `etcdutl check-conf` agrees with a start of the member. Expects a fresh build.
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -25,25 +25,25 @@ it.each([
   ['cannot listen on TLS', ['--listen-peer-urls=https://127.0.0.1:1']],
   ['unexpected TLS cipher suite', ['--cipher-suites=none']],
   ['error parsing CompactionRetention', ['--auto-compaction-retention=x']],
-])('check-config reports "%s"', async (text, flags) => {
-  expect(await utl('check-config', '--', ...flags)).toEqual(refusal(text));
+])('check-conf reports "%s"', async (text, flags) => {
+  expect(await utl('check-conf', '--', ...flags)).toEqual(refusal(text));
 });
 
 it.each([
   [[...TLS, '--client-cert-auth', `--trusted-ca-file=${ca.certFile}`]],
   [[...HTTPS, '--auto-tls']],
   [['--ext-old-patroni', '--ext-open-member-list']],
-])('check-config accepts valid settings, and writes nothing (%#)', async (flags) => {
+])('check-conf accepts valid settings, and writes nothing (%#)', async (flags) => {
   const dataDir = newPath();
   mkdirSync(dataDir);
-  expect(await utl('check-config', '--', `--data-dir=${dataDir}`, ...flags)).toEqual(VALID);
+  expect(await utl('check-conf', '--', `--data-dir=${dataDir}`, ...flags)).toEqual(VALID);
   expect(readdirSync(dataDir)).toEqual([]);
 });
 
-describe.runIf(process.platform === 'linux')('check-config --pid', () => {
+describe.runIf(process.platform === 'linux')('check-conf --pid', () => {
   async function check(pid: number | undefined) {
     const script = join(import.meta.dirname, '../../../dist/etcdutl.js');
-    const program = new Program([process.execPath, script, 'check-config', `--pid=${pid}`]);
+    const program = new Program([process.execPath, script, 'check-conf', `--pid=${pid}`]);
     return { code: (await program.end()).code, stdout: program.output, stderr: program.log };
   }
 

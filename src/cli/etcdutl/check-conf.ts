@@ -1,5 +1,5 @@
 /**
- * `check-config`: whether this release accepts a member's settings and TLS files. The packages run
+ * `check-conf`: whether this release accepts a member's settings and TLS files. The packages run
  * it before they restart a member. It opens no port and no data directory, and writes no file.
  */
 
@@ -20,10 +20,10 @@ import { int } from '../commands/flags.ts';
 /** The exit code if the process is no member, so that its settings are unknown. */
 const NOT_A_MEMBER = 3;
 
-export const checkConfigCommand: Command = {
-  use: 'check-config [-- <server flags>]',
+export const checkConfCommand: Command = {
+  use: 'check-conf [-- <server flags>]',
   short: "Checks that this release accepts a member's settings and TLS files",
-  examples: '  etcdutl check-config -- --config-file /etc/etcd/etcd.conf.yml',
+  examples: '  etcdutl check-conf -- --config-file /etc/etcd/etcd.conf.yml',
   needsFullName: true,
   flags: [int('pid', 'Check the flags and variables of this running member instead (Linux)')],
   run({ args, flag, isGiven, out }) {
