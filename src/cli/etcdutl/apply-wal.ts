@@ -1,6 +1,7 @@
 /** Brings a copy of a stopped member's backend up to the end of its WAL. */
 
 import type { Engine } from '../../base/ports.ts';
+import { hexId, type MemberId } from '../../base/types.ts';
 import { configFromOptions } from '../../config/options.ts';
 import { type Log, silentLog } from '../../log/log.ts';
 import { openAuth } from '../../member/storage.ts';
@@ -22,36 +23,48 @@ import {
 
 /**
  * Applies the WAL entries that `engine` lacks. As with `--force-new-cluster`, that includes entries
- * not known to be committed, because the member may have acknowledged them. Returns why the WAL is
- * unusable, or `null` on success.
+ * not known to be committed, because the member may have acknowledged them. Throws if the WAL is
+ * missing or unusable.
  */
 export async function applyWal(
   engine: Engine,
   member: StoppedMember,
   { log, signal }: { readonly log: Log; readonly signal: AbortSignal },
-): Promise<string | null> {
+): Promise<void> {
   const position = backendPosition((key) => engine.get(key));
   let entries: readonly Entry[];
   let commit: number;
+  let owner: MemberId;
   try {
     const wal = await readWal(member);
     await checkConsistency(member, position, wal);
     // A snapshot from a peer has replaced the log, even if the WAL has no record of it yet.
-    if (position.isReceived && position.applied > wal.snapshot.index) return null;
+    if (position.isReceived && position.applied > wal.snapshot.index) return;
     entries = wal.entries.filter(({ index }) => index > position.applied);
     commit = wal.hardState.commit;
+    owner = wal.metadata.memberId;
   } catch (error) {
     const kinds = [DamageError, WalCorruptError, BootstrapError];
     if (!kinds.some((kind) => error instanceof kind)) throw error;
-    return (error as Error).message;
+    throw new Error(
+      `cannot restore the member's last writes: ${(error as Error).message}. If the member has a ` +
+        '--wal-dir, pass it as --source-wal-dir. To restore without those writes, pass --skip-wal',
+      { cause: error },
+    );
   }
-  if (entries.length === 0) return null;
+  if (entries.length === 0) return;
   const { config } = configFromOptions({ dataDir: member.dataDir });
   const auth = openAuth(config, systemClock, silentLog());
   try {
     const parts = { config, auth, clock: systemClock, yieldToLoop, v2: v2Backend };
     const state = await openState({ ...parts, space: () => true }, await RowTable.open(engine));
     await replay({ ...parts, state, signal }, entries);
+    if (state.members.get(owner) === null && !state.members.isRemoved(owner)) {
+      throw new Error(
+        `the WAL in ${member.walDir} belongs to ${hexId(owner)}, which is not a member in this ` +
+          'data directory. Correct --source-wal-dir, or pass --skip-wal',
+      );
+    }
     await flushState(state);
   } finally {
     await auth.passwords.close();
@@ -60,5 +73,4 @@ export async function applyWal(
     entries: entries.length,
     'not-known-to-be-committed': entries.filter(({ index }) => index > commit).length,
   });
-  return null;
 }

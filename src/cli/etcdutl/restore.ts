@@ -8,6 +8,7 @@
  * touched.
  */
 
+import { resolve } from 'node:path';
 import { must } from '../../base/assert.ts';
 import { buckets, metaRows } from '../../base/buckets.ts';
 import type { Disk, Engine, StagedRows } from '../../base/ports.ts';
@@ -61,6 +62,10 @@ interface RestoreOptions {
   readonly initialAdvertisePeerUrls: string;
   readonly skipHashCheck: boolean;
   readonly skipV2: boolean;
+  /** Where the WAL of a source directory is, or '' for its usual place. */
+  readonly sourceWalDir: string;
+  /** Restores a source directory without the writes that are only in its WAL. */
+  readonly skipWal: boolean;
   /** Restores the keys as they were at this revision; 0: the latest. */
   readonly revision: number;
   /** The amount to add to the newest revision, which is then marked compacted; 0 does neither. */
@@ -105,6 +110,11 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
   const { path, log, yieldToLoop, signal } = options;
   const database = findDatabase(path);
   if (database === null) {
+    if (options.sourceWalDir !== '') {
+      throw new Error(
+        `--source-wal-dir needs the data directory of etcd-node, but ${path} is none`,
+      );
+    }
     return withFile(path, async (file) => {
       if (file.bytes < HASH_BYTES) throw new Error(`seek ${path}: invalid argument`);
       if (!options.skipHashCheck) {
@@ -116,26 +126,23 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
       await use((await openSnapshot(file)).all());
     });
   }
-  const member = { disk: systemDisk, dataDir: path, walDir: join(path, 'member', 'wal') };
+  const dataDir = resolve(database, '..', '..', '..');
+  const walDir = options.sourceWalDir || resolve(database, '..', '..', 'wal');
+  const member = { disk: systemDisk, dataDir, walDir };
   // Make the scratch copy in the target directory, because the temporary directory may be on the
   // source's volume, which may be full.
   await systemDisk.makeDir(options.dataDir);
-  const source = { database, walDir: member.walDir, timeoutMs: 1, scratchIn: options.dataDir };
+  const source = { database, walDir, timeoutMs: 1, scratchIn: options.dataDir };
   return whileStopped({ ...source, signal }, (scratch) =>
     withVerifiedCopy(
       database,
       { scratch, signal, onNotice: (level, message, fields) => log[level](message, fields) },
       async (engine) => {
-        const reason =
-          database === path
-            ? 'to include them, pass the data directory'
-            : await applyWal(engine, member, options);
-        if (reason !== null) {
+        if (options.skipWal) {
           log.warn('restoring a backend; writes that were only in its WAL are not included', {
             path: database,
-            reason,
           });
-        }
+        } else await applyWal(engine, member, options);
         const image = await openImage(engine, yieldToLoop);
         await use(readInOrder(image.read())).finally(() => image.close());
       },

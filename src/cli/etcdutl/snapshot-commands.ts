@@ -113,6 +113,16 @@ const restoreFlags: readonly Flag[] = [
     usage: 'Do not restore v2 keys, users and roles',
   },
   {
+    ...text('source-wal-dir', '', 'The --wal-dir of the member whose data directory is restored'),
+    isDirectory: true,
+  },
+  {
+    name: 'skip-wal',
+    kind: 'bool',
+    default: 'false',
+    usage: 'Restore a data directory without its last writes, which are only in its WAL',
+  },
+  {
     name: 'bump-revision',
     kind: 'uint',
     default: '0',
@@ -156,6 +166,8 @@ export const restoreCommand = {
         initialAdvertisePeerUrls: flag('initial-advertise-peer-urls'),
         skipHashCheck: isSet('skip-hash-check'),
         skipV2: isSet('skip-v2'),
+        sourceWalDir: flag('source-wal-dir'),
+        skipWal: isSet('skip-wal'),
         revision: Number(flag('revision')),
         bumpRevision,
         memoryMapBytes: Number(flag('initial-memory-map-size')),

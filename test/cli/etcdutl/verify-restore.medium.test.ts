@@ -1,7 +1,7 @@
 // `etcdutl verify`, and `snapshot restore` from a backend directory and at a revision.
 
 import { existsSync } from 'node:fs';
-import { cp, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdtemp, readdir, rename, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
@@ -150,29 +150,54 @@ it('snapshot status suggests etcdutl verify if it is given a backend directory',
 describe('snapshot restore', () => {
   it('accepts a copied backend, unless it is damaged', async () => {
     const copy = await copyOf(DB);
-    expect((await restored(copy, '--skip-hash-check')).keys).toEqual(dumps.get(LATEST));
+    expect((await restored(copy, '--skip-wal')).keys).toEqual(dumps.get(LATEST));
     flipBit(copy, VALUE);
-    await expect(restored(copy, '--skip-hash-check')).rejects.toThrow('corrupt');
+    await expect(restored(copy, '--skip-wal')).rejects.toThrow('corrupt');
   });
 
-  it('includes writes that are only in the WAL, and warns if no WAL is available', async () => {
-    const dataDir = await copyOf();
-    await appendToWal(dataDir, [putEntry('acknowledged', 'yes')]);
-    const target = () => `--data-dir=${join(root, `${++count}`)}`;
-    const restore = async (from: string) => (await run('snapshot', 'restore', from, target())).text;
-    expect((await restored(dataDir)).keys).toEqual({ ...dumps.get(LATEST), acknowledged: 'yes' });
-    expect(await restore(dataDir)).toMatch(/"entries": ?1, ?"not-known-to-be-committed": ?1/);
-    expect(await restore(dataDir)).not.toContain('are not included');
-    expect(await restore(join(dataDir, DB))).toMatch(/are not included.*pass the data directory/);
-    await rm(join(dataDir, 'member/wal'), { recursive: true });
-    expect(await restore(dataDir)).toMatch(/are not included.*there is no WAL/);
-    expect((await restored(dataDir)).keys).toEqual(dumps.get(LATEST));
+  describe('of a directory with a write that is only in the WAL', () => {
+    const all = () => ({ ...dumps.get(LATEST), acknowledged: 'yes' });
+
+    async function crashed(): Promise<string> {
+      const dataDir = await copyOf();
+      await appendToWal(dataDir, [putEntry('acknowledged', 'yes')]);
+      return dataDir;
+    }
+
+    it('includes it, also if it is given the backend inside', async () => {
+      const dataDir = await crashed();
+      expect((await restored(dataDir)).keys).toEqual(all());
+      expect((await restored(join(dataDir, DB))).keys).toEqual(all());
+      const target = `--data-dir=${join(root, `${++count}`)}`;
+      const { text } = await run('snapshot', 'restore', dataDir, target);
+      expect(text).toMatch(/"entries": ?1, ?"not-known-to-be-committed": ?1/);
+    });
+
+    it('fails without the WAL, unless it is told where that is, or to skip it', async () => {
+      const dataDir = await crashed();
+      const walDir = `${dataDir}-wal`;
+      await rename(join(dataDir, 'member/wal'), walDir);
+      const cure = /there is no WAL.*--source-wal-dir.*--skip-wal/;
+      await expect(restored(dataDir)).rejects.toThrow(cure);
+      await expect(restored(dataDir, '--skip-hash-check')).rejects.toThrow(cure);
+      expect((await restored(dataDir, `--source-wal-dir=${walDir}`)).keys).toEqual(all());
+      expect((await restored(dataDir, '--skip-wal')).keys).toEqual(dumps.get(LATEST));
+    });
+
+    it("refuses the WAL of another cluster's member", async () => {
+      const other = join(root, `${++count}`);
+      const etcd = await startEtcd({ dataDir: other, initialClusterToken: 'other' });
+      for (let i = 0; i < 30; i++) await etcd.client.put('foreign', `${i}`);
+      await etcd.close();
+      const flag = `--source-wal-dir=${join(other, 'member/wal')}`;
+      await expect(restored(await crashed(), flag)).rejects.toThrow('which is not a member');
+    });
   });
 
   it.each([COMPACTED, 5, LEASED, 7, LATEST])(
     'with --revision=%i restores the keys and leases as of that revision',
     async (revision) => {
-      expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({
+      expect(await restored(await copyOf(), `--revision=${revision}`)).toEqual({
         keys: dumps.get(revision),
         revision,
         leases: revision === LEASED ? 1 : 0,
@@ -195,6 +220,6 @@ describe('snapshot restore', () => {
     [COMPACTED - 1, 'is compacted; the oldest is 4'],
     [LATEST + 1, 'is in the future; the latest is 8'],
   ])('rejects --revision=%i, which is compacted or in the future', async (revision, reason) => {
-    await expect(restored(await copyOf(DB), `--revision=${revision}`)).rejects.toThrow(reason);
+    await expect(restored(await copyOf(), `--revision=${revision}`)).rejects.toThrow(reason);
   });
 });

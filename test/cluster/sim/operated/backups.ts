@@ -35,7 +35,15 @@ export async function restore(site: Site, machine: Machine, backup: Backup, bump
   const yieldToLoop = async (): Promise<void> => {};
   const options = {
     ...{ path: '', dataDir: config.dataDir, walDir, log, yieldToLoop, advance() {} },
-    ...{ skipHashCheck: true, skipV2: false, revision: 0, bumpRevision, memoryMapBytes: 0 },
+    ...{
+      skipHashCheck: true,
+      skipV2: false,
+      sourceWalDir: '',
+      skipWal: false,
+      revision: 0,
+      bumpRevision,
+      memoryMapBytes: 0,
+    },
     name: machine.name,
     initialCluster: initialClusterOf(site.members),
     initialClusterToken: must(machine.bootstrapFlags?.initialClusterToken, 'it is configured'),
