@@ -29,7 +29,7 @@ export interface BackupOptions {
   readonly engine: Engine;
   readonly replica: Pick<
     ReplicaReads & ReplicaStorage,
-    'memberId' | 'view' | 'readBarrier' | 'flush'
+    'memberId' | 'isInDoubt' | 'view' | 'readBarrier' | 'flush'
   >;
   readonly isDamaged: () => boolean;
   readonly metrics: BackupMetrics;
@@ -165,6 +165,7 @@ export class Backups {
     const { replica, isDamaged } = this.#options;
     this.#stop.signal.throwIfAborted();
     if (isDamaged()) throw new Error('the backend is damaged');
+    if (replica.isInDoubt) throw new Error("the member's keys may differ from the cluster's");
     const alarms = replica.view().alarms.list(AlarmType.CORRUPT);
     // etcd: the alarm has member ID 0 if no majority of the members agrees on a hash.
     if (alarms.some(({ memberId }) => memberId === replica.memberId || memberId === 0n)) {

@@ -1,7 +1,8 @@
 /**
  * Decides when a member compares its data with its peers', and acts on the result. After a start,
  * one loop runs rounds until each peer has been found to have the same data, or has been skipped.
- * It begins again if a leader contradicts the member's log.
+ * It begins again if a leader contradicts the member's log, or if an older etcd may have applied a
+ * transaction that the member refused.
  *
  * Go's etcd applies no entry while it hashes its keys, which takes seconds for a large store. Such
  * a peer is skipped unless the member has a reason to doubt its own data. With a reason, those peers
@@ -92,6 +93,8 @@ export class DataCheck {
    * round plus that round's duration, so that slow rounds are further apart.
    */
   #pausedAtMs: number;
+  /** The value of `WalGuard.doubts` to which the findings belong. */
+  #doubts = 0;
   #applied = 0;
   #connected = '';
 
@@ -127,6 +130,7 @@ export class DataCheck {
 
   /** Compares this member's data with the peers that are due, unless a comparison is running. */
   tick(): Promise<void> | undefined {
+    this.#noteDoubt();
     if (this.#isLooping) return undefined;
     // A peer has contradicted this member's log since its data was confirmed, so compare again.
     // That can happen if most members are reverted to snapshots.
@@ -136,6 +140,24 @@ export class DataCheck {
       this.#forgetFindings();
     }
     return this.#isFinished ? undefined : this.#runDueRounds();
+  }
+
+  /** Starts over if the member has refused a transaction that its peers may have applied. */
+  #noteDoubt(): void {
+    const { replica, clock, metrics, log } = this.#deps;
+    if (this.#doubts === replica.walGuard.doubts) return;
+    this.#doubts = replica.walGuard.doubts;
+    log.warn('an older etcd may have applied a transaction that this member refused', {
+      advice: 'the member serves no keys until it has compared them with a quorum',
+    });
+    if (this.#caughtUpAt !== null) this.#caughtUpAt = replica.view().store.revision;
+    this.#isConfirmed = false;
+    metrics.uncompared.set(1);
+    this.#stalls.clear();
+    this.#rounds = 0;
+    // The pause lets followers of etcd 3.4, which cannot be made to catch up, apply the entry.
+    this.#pausedAtMs = clock.monotonic();
+    this.#forgetFindings();
   }
 
   /** Marks each peer as not yet compared, except those whose data is known to differ. */
@@ -218,7 +240,8 @@ export class DataCheck {
    */
   get #hasReason(): boolean {
     const { isContradicted, isUncompared } = this.#deps.replica.walGuard;
-    return isContradicted || (isUncompared && this.#caughtUpAt !== null);
+    const isUnconfirmed = isUncompared || this.#deps.replica.isInDoubt;
+    return isContradicted || (isUnconfirmed && this.#caughtUpAt !== null);
   }
 
   async #round(peers: readonly PeerAddress[]): Promise<void> {
@@ -250,6 +273,7 @@ export class DataCheck {
   async #compare(peers: readonly PeerAddress[], goal: 'search' | 'verify'): Promise<Finding[]> {
     const { clock, replica, probeTimeoutMs } = this.#deps;
     const caughtUpAt = this.#caughtUpAt;
+    const { doubts } = replica.walGuard;
     const comparison = new Comparison(this.#deps, caughtUpAt);
     const findings = new Map<PeerAddress, Finding>();
     const isDecided = (): boolean =>
@@ -259,9 +283,10 @@ export class DataCheck {
       const request = comparison.with(peer, mayStall).finally(() => this.#asked.delete(peer.id));
       const finding = await request;
       findings.set(peer, finding);
-      // Discard the result if this member caught up meanwhile: the peer may now respond
-      // differently.
-      if (caughtUpAt === this.#caughtUpAt) this.#record(finding);
+      // Discard the result if this member caught up or began to doubt its keys meanwhile: the peer
+      // may now respond differently.
+      const isCurrent = caughtUpAt === this.#caughtUpAt && doubts === replica.walGuard.doubts;
+      if (isCurrent) this.#record(finding);
     };
     let stopTimer: Stop | undefined;
     await new Promise((resolve, reject) => {
@@ -340,6 +365,7 @@ export class DataCheck {
   #update(): void {
     const { replica, metrics, log } = this.#deps;
     if (replica.stopping.aborted) return;
+    this.#noteDoubt();
     if (this.#hasReported) {
       const differing = this.#with('different').length;
       metrics.differingPeers.set(differing);

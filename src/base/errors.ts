@@ -170,6 +170,8 @@ export const errors = {
   sessionExpired: new EtcdError(Code.UNKNOWN, 'mutex: session is expired'),
   /** Not in etcd. The code is Unavailable so that clients retry elsewhere or after the repair. */
   storageDamaged: etcd(Code.UNAVAILABLE, "member's storage is damaged"),
+  /** Not in etcd. The code is Unavailable so that clients retry elsewhere or after the comparison. */
+  keysInDoubt: etcd(Code.UNAVAILABLE, "member's keys may differ from the cluster's"),
   /** An unexpected exception, whose details are in the log. Not in etcd, which would panic. */
   internal: new EtcdError(Code.INTERNAL, 'etcdserver: internal error'),
 } as const;

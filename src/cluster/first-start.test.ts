@@ -99,8 +99,16 @@ describe('bootstrapping a new cluster', () => {
     members.set(url(2), { clusterId: CLUSTER, members: [member(ID1, 1), member(ID2, 2)] });
     await expect(start({})).resolves.toMatchObject({ kind: 'new' });
     const other = member(ID2, 2, { clientUrls: ['http://10.0.0.2:2379'] });
-    members.set(url(2), { clusterId: CLUSTER, members: [other] });
+    members.set(url(2), { clusterId: CLUSTER, members: [member(ID1, 1), other] });
     await expect(start({})).resolves.toMatchObject({ kind: 'new' });
+  });
+
+  it('fails if a listed peer runs a cluster without this member, but not if that never served', async () => {
+    members.set(url(2), { clusterId: CLUSTER, members: [member(ID2, 2), member(ID3, 3)] });
+    await expect(start({})).resolves.toMatchObject({ kind: 'new' });
+    const other = member(ID2, 2, { clientUrls: ['http://10.0.0.2:2379'] });
+    members.set(url(2), { clusterId: CLUSTER, members: [other] });
+    await expect(start({})).rejects.toThrow(/runs a cluster without this member.*member add/);
   });
 
   it('fails if the member has already been bootstrapped', async () => {

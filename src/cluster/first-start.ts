@@ -39,7 +39,7 @@ import {
   type NewCluster,
   type Start,
 } from '../replica/bootstrap/bootstrap.ts';
-import { verdictOn } from '../replica/data-loss/policy.ts';
+import { type ListedCluster, verdictOn } from '../replica/data-loss/policy.ts';
 import { isQuorum } from './quorum.ts';
 
 interface JoinDeps {
@@ -94,7 +94,7 @@ async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const self = localMember(initialMembers, config);
   if (deps.bootstrapsTogether !== true) {
     const list = await firstList(deps, otherUrls(initialMembers, self));
-    const verdict = verdictOn.listBeforeBootstrap(list, self.id);
+    const verdict = verdictOn.listBeforeBootstrap(config, list, self.id);
     if (verdict.action === 'stop') throw verdict.error;
   }
   checkLearners(config, []);
@@ -167,13 +167,13 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
  * Asks all `urls` at once, and returns the first non-empty member list that arrives. Returns an
  * empty list if no peer has one.
  */
-function firstList({ peers }: JoinDeps, urls: readonly string[]): Promise<readonly Member[]> {
+function firstList({ peers }: JoinDeps, urls: readonly string[]): Promise<ListedCluster> {
   const requests = urls.map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
     if (members.length === 0) throw new Error('no members');
-    return members;
+    return { url, members };
   });
-  return Promise.any(requests).catch(() => []);
+  return Promise.any(requests).catch(() => ({ url: '', members: [] }));
 }
 
 async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {

@@ -19,6 +19,7 @@ it('a peer with outdated permission rules is reported while auth is on, until it
   const members = { list: () => state.members, get: () => state.members[0] ?? null };
   const replica = {
     view: () => ({ auth: state, members }),
+    walGuard: { mayHaveOlderPeers: true },
     peers: { activeSinceMs: () => state.sinceMs },
   };
   const version = vi.fn(async (url: string) => {
@@ -37,6 +38,8 @@ it('a peer with outdated permission rules is reported while auth is on, until it
   expect(await after({ sinceMs: null })).toEqual([1, 1, 1]);
   expect(await after({ sinceMs: 2 })).toEqual([1, 2, 1]);
   expect(await after({ sinceMs: 3, server: '3.5.30' })).toEqual([0, 3, 1]);
+  expect(replica.walGuard.mayHaveOlderPeers).toBe(false);
   expect(await after({ sinceMs: 4, server: '3.5.29' })).toEqual([1, 4, 2]);
+  expect(replica.walGuard.mayHaveOlderPeers).toBe(true);
   expect(await after({ members: [] })).toEqual([0, 4, 2]);
 });

@@ -6,7 +6,7 @@
  * releases of etcd have tightened those rules, and this server uses the newest rules. In a cluster
  * that also has an older release, the older member can therefore apply a write that this member
  * refuses, and their data then differs. The Raft log does not record which rules apply to an entry,
- * so this server cannot adapt to the older member and can only warn.
+ * so this server cannot adapt to the older member (see `replica/apply/older-rules.ts`).
  */
 
 import { hexId, type MemberId } from '../base/types.ts';
@@ -46,12 +46,12 @@ export function hasOlderAuthRules(server: string): boolean {
 
 /**
  * Returns a background task that, while authentication is enabled, logs a warning for each peer
- * that has older permission rules. The task resolves with the number of such peers. It asks a peer
- * for its version only once per connection, because the version can change only when the peer
- * restarts, which closes the connection.
+ * that has older permission rules, and tells the `WalGuard` whether there may be one. The task
+ * resolves with the number of such peers. It asks a peer for its version only once per connection,
+ * because the version can change only when the peer restarts, which closes the connection.
  */
 export function authRulesCheck(
-  replica: Pick<ReplicaPeers, 'view' | 'peers'>,
+  replica: Pick<ReplicaPeers, 'memberId' | 'view' | 'peers' | 'walGuard'>,
   peers: Pick<PeerRequests, 'version'>,
   log: Pick<Log, 'warn'>,
 ): () => Promise<number> {
@@ -75,6 +75,9 @@ export function authRulesCheck(
     const { auth, members } = replica.view();
     for (const id of known.keys()) if (!auth.enabled || members.get(id) === null) known.delete(id);
     if (auth.enabled) await Promise.all(members.list().map(ask));
-    return [...known.values()].filter(({ server }) => hasOlderAuthRules(server)).length;
+    const older = [...known.values()].filter(({ server }) => hasOlderAuthRules(server)).length;
+    const hasUnknown = members.list().some(({ id }) => id !== replica.memberId && !known.has(id));
+    replica.walGuard.mayHaveOlderPeers = older > 0 || hasUnknown;
+    return older;
   };
 }

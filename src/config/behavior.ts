@@ -51,6 +51,8 @@ export interface Behavior {
   readonly servesPatroniAsLearner: boolean;
   /** Whether a login with an empty password is always refused (compat.md, A70). */
   readonly refusesEmptyPasswords: boolean;
+  /** Whether a watch that is ahead of a restored store is cancelled (compat.md, A71). */
+  readonly cancelsWatchesAhead: boolean;
 }
 
 function allSwitches(isOn: boolean): Behavior {
@@ -68,6 +70,7 @@ function allSwitches(isOn: boolean): Behavior {
     hasLenientGateway: isOn,
     servesPatroniAsLearner: isOn,
     refusesEmptyPasswords: isOn,
+    cancelsWatchesAhead: isOn,
   };
 }
 

@@ -108,6 +108,16 @@ export function initialClusterUrls(text: string): ReadonlyMap<string, readonly s
   return members;
 }
 
+/**
+ * The peer URLs that `--initial-cluster` gives other members. They are not validated, because an
+ * invalid one does not prevent a restart. A list without a second name has none.
+ */
+export function listedPeerUrls({ initialCluster, name }: Settings): readonly string[] {
+  const entries = [...initialCluster.matchAll(/([^,=]+)=([^,]*)/g)];
+  if (new Set(entries.map(([, listed]) => listed)).size < 2) return [];
+  return entries.flatMap(([, listed, url = '']) => (listed === name ? [] : url.trim()));
+}
+
 /** Formats members as sorted `name=url` pairs, as etcd does. */
 function clusterText(members: ReadonlyMap<string, readonly string[]>): string {
   const pairs = [...members].flatMap(([name, urls]) => urls.map((url) => `${name}=${url}`));

@@ -86,7 +86,9 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     async open(hooks) {
       const auth = firstAuth ?? openAuth();
       firstAuth = null;
-      const run = await openRun({ ...options, ...hooks, config, auth, joiner, signal });
+      const wasForced = options.config.forceNewCluster && !config.forceNewCluster;
+      const parts = { config, wasForced, auth, joiner, signal };
+      const run = await openRun({ ...options, ...hooks, ...parts });
       // Safety: `--force-new-cluster` applies only to the first time that the backend is opened. If
       // it applied again after a rebuild, it would remove the members that were added since.
       if (config.forceNewCluster) config = { ...config, forceNewCluster: false };

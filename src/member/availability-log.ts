@@ -21,6 +21,11 @@ const NO_LEADER_ADVICE =
   'good or have lost their WAL, recover from lost quorum: stop all members, start the one with the ' +
   'latest data with --force-new-cluster, and add the others again with empty data directories';
 
+const FORCE_LEFT_ON_ADVICE =
+  'members have joined since --force-new-cluster was used, so take the setting out, and start those ' +
+  'that are down. Only if half of the voters or more are gone for good, recover once more: stop ' +
+  'all members, delete member/forced in this data directory, and start this member with the setting';
+
 const CERTIFICATE_ADVICE =
   'a peer is running, but a certificate is rejected. Renew or replace the peer certificates of ' +
   'both members, and check their CAs and clocks. The data needs no recovery';
@@ -53,6 +58,10 @@ export class AvailabilityLog {
     this.#replica = replica;
     this.#log = log;
     this.#electionTimeoutMs = electionTimeoutMs;
+    if (!replica.isForceLeftOn) return;
+    log.warn('ignoring --force-new-cluster, which is left from an earlier start', {
+      advice: FORCE_LEFT_ON_ADVICE,
+    });
   }
 
   tick(nowMs: number): void {
@@ -91,7 +100,9 @@ export class AvailabilityLog {
   }
 
   #advice(): string | undefined {
-    if (this.#replica.lead === null) return NO_LEADER_ADVICE;
+    const { lead, awaited, isForceLeftOn } = this.#replica;
+    if (lead === null)
+      return awaited?.advice ?? (isForceLeftOn ? FORCE_LEFT_ON_ADVICE : NO_LEADER_ADVICE);
     return this.#replica.walGuard.isContradicted ? CONTRADICTED_ADVICE : undefined;
   }
 
@@ -102,6 +113,7 @@ export class AvailabilityLog {
     const isBehind = replica.view().appliedTerm < replica.term;
     const isSlow = nowMs - replica.waitingSinceMs >= this.#electionTimeoutMs;
     if (replica.lead !== null && !isBehind && !isSlow) {
+      if (replica.isInDoubt) return 'a quorum that has the same keys';
       return this.isPublished ? null : 'its name and client URLs to be committed';
     }
     if (replica.isDiskStalled) return 'its disk to sync the WAL';

@@ -17,6 +17,7 @@ import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { StateDigest } from '../replica/apply/state-digest.ts';
 import type { PreloadedState, Start } from '../replica/bootstrap/bootstrap.ts';
+import type { ListedCluster } from '../replica/data-loss/policy.ts';
 import type { ReplicaObserver, ReplicaOptions } from '../replica/options.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../replica/roles.ts';
@@ -113,6 +114,8 @@ export interface SelfJoin {
    * is not promoted yet, promotes it to a voter.
    */
   finish(replica: ReplicaStorage): Promise<void>;
+  /** Returns the member lists of the endpoints that respond within `timeoutMs`. */
+  listedClusters(timeoutMs: number): Promise<readonly ListedCluster[]>;
   close(): void;
 }
 

@@ -125,29 +125,6 @@ export async function checkPeerUrls(
   });
 }
 
-/**
- * Warns if `--initial-cluster` lists several members, but this one has never had a peer. That
- * setting takes effect only at the first start, so members that first ran alone stay separate
- * clusters, each of which looks healthy. Call it once the member has caught up.
- */
-export function checkInitialCluster(
-  replica: Pick<ReplicaStatus, 'view'>,
-  { initialCluster }: Pick<Settings, 'initialCluster'>,
-  log: Pick<Log, 'warn'>,
-): void {
-  const { members } = replica.view();
-  if (members.list().length > 1 || [...members.removed()].length > 0) return;
-  // The URLs are not parsed, because an invalid one does not prevent a restart.
-  const names = new Set(initialCluster.match(/(?<=^|,)[^,=]+/g));
-  if (names.size < 2) return;
-  log.warn('this member is a cluster of its own, although --initial-cluster lists others', {
-    'initial-cluster': initialCluster,
-    advice:
-      'that setting has no effect once a member has data. To form one cluster, keep the data of ' +
-      'one member, and add the others with empty data directories (--ext-join, or etcdctl member add)',
-  });
-}
-
 /** Retries until `attempt` returns true. Rejects on a permanent error or if the member stops. */
 async function retryUntilDone(
   { replica: { stopping }, clock }: Publisher,

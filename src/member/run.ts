@@ -34,14 +34,16 @@ import { AvailabilityLog } from './availability-log.ts';
 import { debugVars } from './observation/debug-vars.ts';
 import { orderPolicyOf } from './order-policy.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
-import { checkInitialCluster, checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
+import { checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
 import { createServices, type MemberServices } from './services.ts';
+import { SplitCheck } from './split-check.ts';
 import { type AuthParts, openStorage, type Storage } from './storage.ts';
 import type { Run, RunHooks, StopMode } from './supervisor.ts';
 import { createV2, type V2Parts } from './v2.ts';
 
 interface RunOptions extends MemberPorts, RunHooks {
   readonly config: Settings;
+  readonly wasForced: boolean;
   readonly auth: AuthParts;
   readonly bootstrapsTogether: boolean;
   readonly joiner: SelfJoin | undefined;
@@ -89,6 +91,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const dataCheck = config.extSkipDataCheck
     ? null
     : new DataCheck({ ...options, replica, peers: parts.peerClient, metrics: observation.repair });
+  const { joiner } = options;
+  const splitCheck = new SplitCheck({ config, log, replica, peers: parts.peerClient, joiner });
   const requestComparison = (): void => dataCheck?.request();
   const called = options.joiner?.called;
   transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison, called });
@@ -127,6 +131,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     'v2 expiry': parts.v2.expire,
     ...monitors.backgroundTasks,
     'data comparison': () => (options.isDamaged() ? undefined : dataCheck?.tick()),
+    'split check': (nowMs) => splitCheck.tick(nowMs),
     backups: config.extBackupDir === '' ? null : (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
@@ -176,7 +181,8 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     if (stopped !== null) throw errors.stopped;
     availability.isPublished = true;
     logPublished(options, replica);
-    checkInitialCluster(replica, config, log);
+    await splitCheck.begin();
+    if (stopped !== null || replica.stopping.aborted) throw errors.stopped;
     if (dataCheck !== null) {
       await dataCheck.caughtUp();
       if (stopped !== null || replica.stopping.aborted) throw errors.stopped;
@@ -240,6 +246,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
   const storage: Storage = await openStorage({
     ...runtimePorts,
     config,
+    wasForced: options.wasForced,
     dataDir,
     heapBytes: options.heapBytes,
     log,
@@ -303,6 +310,8 @@ async function openParts(options: RunOptions): Promise<Parts> {
   const served = createServices({
     ...services,
     clusterVersion,
+    // Only the test kit's forks have such a history in memory, and no client has seen more of it.
+    isRestored: () => directory.backends !== null && replica.isRestored,
     isDamaged: options.isDamaged,
     pacesWatches: options.pacesWatches ?? false,
     socketClock: options.socketClock,

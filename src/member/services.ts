@@ -71,6 +71,7 @@ interface ServiceOptions extends RuntimePorts {
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
+  readonly isRestored?: () => boolean;
 }
 
 export interface MemberServices {

@@ -35,6 +35,7 @@ export interface StorageOptions
     Pick<
       ReplicaOptions,
       | 'config'
+      | 'wasForced'
       | 'start'
       | 'connect'
       | 'membersAt'

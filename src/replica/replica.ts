@@ -33,6 +33,7 @@ import type { Raft, RaftStatus } from '../raft/raft.ts';
 import { Applier } from './apply/applier.ts';
 import { CompactionRunner } from './apply/compaction-runner.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './apply/entry.ts';
+import { CHANGES } from './apply/footprint.ts';
 import { LaggingApplier } from './apply/lagging-applier.ts';
 import type { StateMachine, View } from './apply/state-machine.ts';
 import { type Bootstrapped, bootstrap, type PreloadedState } from './bootstrap/bootstrap.ts';
@@ -297,6 +298,19 @@ export class Replica
     return this.confState.learners.includes(this.memberId);
   }
 
+  /**
+   * Whether the cluster's revision may have gone back. A member that joined after a restore knows
+   * that only while it has more revisions than entries, which no other history gives.
+   */
+  get isRestored(): boolean {
+    const { store, appliedIndex } = this.view();
+    return this.#started.isRestored || store.revision > appliedIndex + 1;
+  }
+
+  get isInDoubt(): boolean {
+    return this.walGuard.isInDoubt;
+  }
+
   get commit(): Index {
     return this.#raft.commit;
   }
@@ -366,6 +380,7 @@ export class Replica
     ) {
       return Promise.reject(errors.tooManyRequests);
     }
+    if (this.isInDoubt && CHANGES[kind] === 'key') return Promise.reject(errors.keysInDoubt);
     const id = this.requestIds.next();
     const data = encode(encodeInternalRaftRequest, {
       id: 0n,
@@ -481,6 +496,10 @@ export class Replica
 
   get isDiskStalled(): boolean {
     return this.#raft.isDiskStalled;
+  }
+
+  get isForceLeftOn(): boolean {
+    return this.#started.isForceLeftOn;
   }
 
   get awaited(): WaitExplanation | null {

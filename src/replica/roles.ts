@@ -30,6 +30,11 @@ export interface ReplicaStatus {
   readonly lead: MemberId | null;
   readonly isLeader: boolean;
   readonly isLearner: boolean;
+  /**
+   * Whether an older etcd may have applied a transaction that this member refused, and no quorum
+   * has been found to have this member's keys since. The member serves no keys meanwhile.
+   */
+  readonly isInDoubt: boolean;
   readonly commit: Index;
   readonly applied: Index;
   /** Raft's configuration (the voters and learners) as of the last applied entry. */
@@ -172,7 +177,13 @@ export interface ReplicaPeers extends ReplicaStatus {
    */
   readonly walGuard: Pick<
     WalGuard,
-    'isUncompared' | 'isContradicted' | 'strangers' | 'compared' | 'stop'
+    | 'isUncompared'
+    | 'isContradicted'
+    | 'doubts'
+    | 'mayHaveOlderPeers'
+    | 'strangers'
+    | 'compared'
+    | 'stop'
   >;
 }
 
@@ -186,6 +197,8 @@ export interface ReplicaDiagnostics extends ReplicaStatus {
   readonly waitingSinceMs: number;
   /** Whether the WAL write in flight has already taken longer than an election timeout. */
   readonly isDiskStalled: boolean;
+  /** Whether this start ignored `--force-new-cluster`, because it is left from an earlier one. */
+  readonly isForceLeftOn: boolean;
   /**
    * What this member is waiting for, as text for the log, in two situations: while it recovers from
    * the loss of its WAL, and while it has an empty log and no peer has told it yet whether it has

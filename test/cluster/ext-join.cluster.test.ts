@@ -272,7 +272,7 @@ describe('a member with --ext-join', () => {
       expect(existsSync(walOf(member))).toBe(false);
     }));
 
-  it('tries every address of a host name, and warns if its data belongs to another cluster', () =>
+  it('tries every address of a host name, and stops if it has run alone beside their cluster', () =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.bootstrap([tested]);
       const member = await cluster.newMember(tested);
@@ -281,9 +281,8 @@ describe('a member with --ext-join', () => {
       await member.ready();
       await member.stop();
       member.launch(member.entry, 'new', ['--ext-join=http://etcd:2379']);
-      await logs(member, 'but this data directory belongs to cluster');
+      await expectRefusal(member, 'this member is a cluster of its own');
 
-      await member.stop();
       await member.wipe();
       member.launch(member.entry, 'new', ['--ext-join=http://etcd:2379']);
       await member.ready();

@@ -2,13 +2,16 @@
 // Two apiservers share the etcd, since each must see the other's writes at once. Running with
 // ETCD_NODE_CMD set to Go's etcd validates the tests themselves.
 
+import { execFile } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
 import { Apiserver, hasKubernetes, type Resource, type Watch } from '../support/apiserver.ts';
-import { Server } from '../support/server.ts';
+import { gatewayPut } from '../support/post.ts';
+import { MEMBER_FLAGS, Server } from '../support/server.ts';
 import { until } from '../support/until.ts';
 
 const TEST_MS_MAX = 120_000;
@@ -24,6 +27,8 @@ const ENDPOINT_MS_MAX = 40_000;
 const ENDPOINTS = '/api/v1/namespaces/default/endpoints/kubernetes';
 const ADDRESSES = ['192.0.2.1', '192.0.2.2'] as const;
 
+const run = (tool: string, ...args: readonly string[]) =>
+  promisify(execFile)(process.execPath, [`dist/${tool}.js`, ...args]);
 const names = (list: Resource) => (list.items ?? []).map(({ metadata }) => metadata.name);
 const revisionOf = ({ metadata }: Resource) => Number(metadata.resourceVersion);
 const mapsOf = (namespace: string) => `/api/v1/namespaces/${namespace}/configmaps`;
@@ -294,6 +299,25 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
       const others = apiserver.takeErrors().filter((line) => !line.includes('code = Unavailable'));
       expect(others).toEqual([]);
     }
+  });
+
+  it("an apiserver's cache follows a restore without options", async () => {
+    const path = await createNamespace('restored');
+    const cached = async () => names(await first.ok('GET', `${path}?resourceVersion=0`));
+    const backup = join(dir, 'backup.db');
+    await first.ok('POST', path, configMap('before', 'new'));
+    await run('etcdctl', `--endpoints=${etcd.url}`, 'snapshot', 'save', backup);
+    for (let i = 0; i < 300; i++) await gatewayPut(etcd, 'busy');
+    await first.ok('POST', path, configMap('lost', 'new'));
+    await expect.poll(cached).toEqual(['before', 'lost']);
+
+    await etcd.kill();
+    await etcd.wipe();
+    const target = [`--data-dir=${etcd.dataDir}`, ...MEMBER_FLAGS];
+    await run('etcdutl', 'snapshot', 'restore', backup, ...target);
+    await etcd.start();
+    await expect.poll(cached, { timeout: 60_000 }).toEqual(['before']);
+    for (const apiserver of [first, second]) apiserver.takeErrors();
   });
 });
 

@@ -89,6 +89,7 @@ export interface ServiceOptions extends LoneOptions {
   readonly log?: Log;
   readonly orderPolicy?: OrderPolicy;
   readonly isDamaged?: () => boolean;
+  readonly isRestored?: () => boolean;
   readonly needsEtcd34Entries?: boolean | null;
 }
 
@@ -113,6 +114,7 @@ export async function startServices(
     orderPolicy,
     log = silentLog(),
     isDamaged = () => false,
+    isRestored = () => false,
     needsEtcd34Entries = false,
     ...options
   }: ServiceOptions = {},
@@ -141,6 +143,7 @@ export async function startServices(
     auth,
     observation,
     isDamaged,
+    isRestored,
     orderPolicy,
     pacesWatches: true,
     clusterVersion: { needsEtcd34Entries: async () => needsEtcd34Entries },

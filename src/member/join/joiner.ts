@@ -30,6 +30,7 @@ import type { Call } from '../../peer/headers.ts';
 import { BootstrapError, type Start } from '../../replica/bootstrap/bootstrap.ts';
 import { LostDataError, RolledBackError } from '../../replica/bootstrap/bootstrap-error.ts';
 import { hasMarker, setMarker } from '../../replica/data-loss/markers.ts';
+import type { ListedCluster } from '../../replica/data-loss/policy.ts';
 import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../../replica/roles.ts';
 import type { JoinerParts, PeerRequester, SelfJoin } from '../ports.ts';
 import { BootstrapAgreement } from './bootstrap-agreement.ts';
@@ -40,7 +41,7 @@ import {
   keepCheckingEndpoints,
   stopBesideEarlierCluster,
 } from './checks.ts';
-import { JoinEndpoints } from './endpoints.ts';
+import { type Endpoint, JoinEndpoints } from './endpoints.ts';
 import { JoinFiles, type JoinRecord } from './files.ts';
 import { MembershipChanges, type Occupant, type OldIdentity } from './membership.ts';
 import { inRounds, refusal } from './rounds.ts';
@@ -215,6 +216,18 @@ export class Joiner implements SelfJoin {
     await this.#write(null);
   }
 
+  async listedClusters(timeoutMs: number): Promise<readonly ListedCluster[]> {
+    const { signal } = this.#parts;
+    const endpoints = this.#openEndpoints(signal, timeoutMs);
+    const listAt = (endpoint: Endpoint): Promise<readonly ListedCluster[]> =>
+      endpoints.localList(endpoint, signal).then(
+        ({ members }) => [{ url: endpoint.url, members }],
+        () => [],
+      );
+    const all = await endpoints.all(await endpoints.others());
+    return (await Promise.all(all.map(listAt)).finally(() => endpoints.close())).flat();
+  }
+
   close(): void {
     this.#endpoints.close();
   }
@@ -225,11 +238,13 @@ export class Joiner implements SelfJoin {
     return { ...this.#parts, ...this.#ports, ...shared, resolve };
   }
 
-  #openEndpoints(signal: AbortSignal): JoinEndpoints {
+  #openEndpoints(
+    signal: AbortSignal,
+    timeoutMs = effective(this.#parts.config).requestTimeoutMs,
+  ): JoinEndpoints {
     const { config, clock, random } = this.#parts;
     const { openChannel, credentials, addresses } = this.#ports;
     const runtime = { clock, random, openChannel, checkCaller: undefined };
-    const timeoutMs = effective(config).requestTimeoutMs;
     return new JoinEndpoints({ config, runtime, credentials, addresses, timeoutMs, signal });
   }
 

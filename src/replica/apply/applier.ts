@@ -28,6 +28,7 @@ import type { PendingRequests } from '../pending-requests.ts';
 import type { Snapshots } from '../snapshot/snapshot.ts';
 import type { CompactionRunner } from './compaction-runner.ts';
 import type { Result } from './entry.ts';
+import { olderRulesFor } from './older-rules.ts';
 import type { Applied } from './state-machine.ts';
 
 export interface ApplierParts {
@@ -37,11 +38,13 @@ export interface ApplierParts {
   readonly snapshots: Pick<Snapshots, 'trimLog' | 'installed'>;
   readonly compaction: Pick<CompactionRunner, 'start'>;
   readonly peerList: Pick<PeerList, 'update'>;
-  readonly walGuard: Pick<WalGuard, 'ownProposalApplied'>;
+  readonly walGuard: Pick<WalGuard, 'ownProposalApplied' | 'doubt' | 'isInDoubt'>;
   readonly leases: Pick<LeaseKeeper, 'promote'>;
   readonly raiseNoSpace: () => Promise<void>;
   readonly fail: (error: unknown) => void;
 }
+
+const KEY_WRITES = ['put', 'deleteRange', 'txn'];
 
 export class Applier {
   readonly #options: ReplicaOptions;
@@ -166,6 +169,10 @@ export class Applier {
     // that, entries of earlier terms may still grant or revoke leases.
     if (raft.state === 'leader' && entry.term === raft.term)
       leases.promote(state.lessor, raft.term);
+    if (applied.kind === 'txn' && applied.result instanceof EtcdError) {
+      const rules = olderRulesFor(entry, applied.result, state);
+      if (rules !== null) walGuard.doubt(rules);
+    }
     if (applied.requestId === null) return;
     const proposedMs = pending.proposals.outcomes.sinceMs(applied.requestId);
     if (proposedMs !== null) {
@@ -174,6 +181,10 @@ export class Applier {
       walGuard.ownProposalApplied();
     }
     const { requestId, result, confChange } = applied;
+    // The cluster's result may be another, so the client must treat the outcome as unknown.
+    if (walGuard.isInDoubt && KEY_WRITES.includes(applied.kind)) {
+      return this.#settleProposal(requestId, errors.keysInDoubt);
+    }
     const isRemoval =
       confChange !== null && 'type' in confChange && confChange.type === 'remove-node';
     if (!isRemoval) return this.#settleProposal(requestId, result);

@@ -415,7 +415,7 @@ describe('the data directory', () => {
 
   it('without its WAL gets an error that names the remedy', () => {
     expect(lostWalError('wal', 'it is empty').message).toMatch(
-      /^the WAL in wal is truncated or lost: it is empty\. Nothing was deleted\. .*empty data directory.* on member\/snap\/db$/,
+      /^the WAL in wal is truncated or lost: it is empty\. Nothing was deleted\. .*empty data directory.* --skip-wal on its data directory$/,
     );
   });
 });

@@ -127,6 +127,12 @@ export function* readTxn(
   return refused ?? { revision, succeeded: path.succeeded, responses };
 }
 
+/** Returns the error with which the operations that the transaction would run now would fail. */
+export function* checkPath(request: TxnRequest, state: ReadState): Steps<EtcdError | null> {
+  const { revision } = state.store;
+  return checkOps(yield* choosePath(request, state, revision), state, revision);
+}
+
 export function applyPut(request: PutRequest, state: TxnState): PutOutcome | EtcdError {
   const before = operations(state.counts);
   const refused = checkPut(request, state);

@@ -34,9 +34,9 @@ import { openState, type StateOptions } from '../apply/open-state.ts';
 import { receivedIndex, storedPosition } from '../apply/position.ts';
 import type { StateMachine } from '../apply/state-machine.ts';
 import { clearMarker, type Marker, readMarkers, setMarker } from '../data-loss/markers.ts';
-import { lostWalError, verdictOn } from '../data-loss/policy.ts';
+import { listsOthers, lostWalError, verdictOn } from '../data-loss/policy.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
-import { type Forced, forceSingleMember } from './force-new-cluster.ts';
+import { type Forced, forceSingleMember, hasStartedPeer } from './force-new-cluster.ts';
 import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 
 export { BootstrapError } from './bootstrap-error.ts';
@@ -72,6 +72,8 @@ export interface BootstrapOptions extends StateOptions {
   readonly disk: Disk;
   readonly engine: Engine;
   readonly rows: StagedRows;
+  /** Set if the member was started with `--force-new-cluster`, and is opened again after a repair. */
+  readonly wasForced?: boolean;
   /** Decides whether to bootstrap or join a cluster. Called only if there is no WAL. */
   readonly start: () => Promise<Start>;
   readonly observer: {
@@ -95,12 +97,18 @@ export interface Bootstrapped {
   readonly repaired: Recovered['repaired'];
   /** Set if this start applied `--force-new-cluster`. */
   readonly forced: Forced | null;
+  /** Whether this start ignored `--force-new-cluster`, because it is left from an earlier one. */
+  readonly isForceLeftOn: boolean;
+  /** Whether this member's data was restored from a backup, or forced to be the cluster's. */
+  readonly isRestored: boolean;
   /**
    * Whether this member must try to compare its keys with those of its peers before it serves
    * clients. That is the case if it has bootstrapped or restored its data, and no quorum has
    * confirmed yet that the rest of the cluster has the same data.
    */
   readonly isUncompared: boolean;
+  /** Whether an earlier run doubted the member's keys, and no quorum has confirmed them since. */
+  readonly isInDoubt: boolean;
 }
 
 /**
@@ -161,19 +169,16 @@ async function assemble(
   if (problem !== null) throw new BootstrapError(problem);
   const { memberId, clusterId } = recovered.metadata;
   const target = { ...options, state, signal: new AbortController().signal };
+  const found = await readMarkers(options);
+  const asksForce = start === null && config.forceNewCluster;
+  const isForceLeftOn = asksForce && found.includes('forced') && hasStartedPeer(state, recovered);
+  // A restore writes a snapshot record at the end of the bootstrap entries.
+  const isJustRestored = recovered.snapshot.index > 0 && state.appliedTerm === BOOTSTRAP_TERM;
   const { log, forced } =
-    start === null && config.forceNewCluster
+    asksForce && !isForceLeftOn
       ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
       : { log: recovered, forced: null };
-  let markers = await readMarkers(options);
-  // Remove the marker files that no longer apply. Each is an empty file whose name records a
-  // finding about this member's data, such as `diverged`. After `--force-new-cluster`, none
-  // applies, because the operator has declared this member's data to be the cluster's. If the WAL
-  // was just created, the markers are about earlier data, except `wal-lost`: that one must stay
-  // until the member has caught up.
-  const outdated = markers.filter((one) => forced !== null || (start && one !== 'wal-lost'));
-  for (const marker of outdated) await clearMarker(options, marker);
-  markers = markers.filter((marker) => !outdated.includes(marker));
+  const markers = await updateMarkers(options, found, { start, forced, isJustRestored });
   const { appliedIndex: applied, confState } = state;
   const raft = restoreRaft(options, memberId, { ...log, confState, applied }, markers);
   const initialMembers = raft.termAt(raft.lastIndex) === BOOTSTRAP_TERM ? raft.lastIndex : 0;
@@ -192,8 +197,41 @@ async function assemble(
     remotes: start?.kind === 'existing' ? start.remotes : [],
     repaired: log.repaired,
     forced,
+    isForceLeftOn,
+    isRestored: markers.includes('restored'),
     isUncompared,
+    isInDoubt: !config.extSkipDataCheck && markers.includes('in-doubt'),
   };
+}
+
+interface StartFacts {
+  readonly start: Start | null;
+  readonly forced: Forced | null;
+  readonly isJustRestored: boolean;
+}
+
+/** Removes the marker files that no longer apply, adds those of this start, and returns all. */
+async function updateMarkers(
+  options: BootstrapOptions,
+  found: readonly Marker[],
+  { start, forced, isJustRestored }: StartFacts,
+): Promise<readonly Marker[]> {
+  const { config } = options;
+  const isOutdated = (marker: Marker): boolean => {
+    // With a new WAL, the markers are about earlier data. `wal-lost` must stay until the member has
+    // caught up.
+    if (start !== null) return marker !== 'wal-lost';
+    if (marker === 'forced') return !config.forceNewCluster && options.wasForced !== true;
+    // By a forced start, the operator has declared this member's data to be the cluster's.
+    if (forced !== null) return marker !== 'restored';
+    return marker === 'split' && !listsOthers(config);
+  };
+  for (const marker of found.filter(isOutdated)) await clearMarker(options, marker);
+  const added: Marker[] = [];
+  if (config.forceNewCluster) added.push('forced');
+  if (isJustRestored || (forced?.removed.length ?? 0) > 0) added.push('restored');
+  for (const marker of added) await setMarker(options, marker);
+  return [...found.filter((marker) => !isOutdated(marker)), ...added];
 }
 
 /**

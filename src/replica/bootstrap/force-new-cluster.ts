@@ -19,11 +19,12 @@ import { encodeConfChange } from '../../codec/raftpb.ts';
 import { EMPTY_CONF_STATE, isJoint, memberIds } from '../../raft/membership.ts';
 import type { ConfChange, Entry } from '../../raft/messages.ts';
 import type { Recovered } from '../../wal/wal.ts';
-import { entryProblem } from '../apply/entry.ts';
+import { decodeCommand, entryProblem } from '../apply/entry.ts';
 import { type Member, memberJson } from '../apply/members.ts';
 import { receivedRow } from '../apply/position.ts';
 import { flushState, type Replaying, replay } from '../apply/replay.ts';
 import type { StateMachine } from '../apply/state-machine.ts';
+import { hasStarted } from '../data-loss/policy.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 
 /**
@@ -47,6 +48,25 @@ export interface Forced {
 type Change = Pick<Entry, 'type' | 'data'>;
 
 const NO_OP: Change = { type: 'normal', data: EMPTY_BYTES };
+
+/**
+ * Whether another member has run in this member's cluster, by its state and the entries that it has
+ * not applied yet. A member that was added but never started has nothing to lose.
+ */
+export function hasStartedPeer(state: StateMachine, { entries, metadata }: Recovered): boolean {
+  const isOther = (id: MemberId): boolean => id !== metadata.memberId;
+  const publishesOther = (entry: Entry): boolean => {
+    const isRequest = entry.type === 'normal' && entry.data.length > 0;
+    if (entry.index <= state.appliedIndex || !isRequest || entryProblem(entry) !== null)
+      return false;
+    const { command } = decodeCommand(entry.data);
+    return command?.case === 'clusterMemberAttrSet' && isOther(command.value.memberId);
+  };
+  return (
+    state.members.list().some((member) => isOther(member.id) && hasStarted(member)) ||
+    entries.some(publishesOther)
+  );
+}
 
 /**
  * Applies all remaining entries of the WAL to `target.state`, makes this member the cluster's only

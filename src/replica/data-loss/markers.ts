@@ -17,6 +17,11 @@ const MARKERS = [
    * same data.
    */
   'uncompared',
+  /**
+   * An older etcd may have applied a transaction that the member refused. The member must serve no
+   * keys until a quorum is found to have the same.
+   */
+  'in-doubt',
   /** The member's data has a different history than its cluster's, so the member must not start. */
   'diverged',
   /**
@@ -31,6 +36,18 @@ const MARKERS = [
    * the time, so the member keeps watching for that cluster's members.
    */
   'founded',
+  /**
+   * The member has only run alone, and its settings list a member of another cluster. It must not
+   * start with such settings, or it would serve whenever that cluster is down.
+   */
+  'split',
+  /**
+   * The previous start had `--force-new-cluster`, and the setting was not seen to be taken out. It
+   * must not remove the members that have joined since.
+   */
+  'forced',
+  /** The data was restored, or forced to be the cluster's. Clients may have seen later revisions. */
+  'restored',
 ] as const;
 
 export type Marker = (typeof MARKERS)[number];

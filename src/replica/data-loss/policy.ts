@@ -14,7 +14,7 @@
 import { type ClusterId, hexId, type Index, type MemberId } from '../../base/types.ts';
 import type { Settings } from '../../config/flags.ts';
 import { gateEnabled } from '../../config/kinds.ts';
-import { effective } from '../../config/start.ts';
+import { effective, listedPeerUrls } from '../../config/start.ts';
 import { WalCorruptError } from '../../wal/segment.ts';
 import type { Member } from '../apply/members.ts';
 import {
@@ -51,6 +51,12 @@ type Verdict<A extends 'continue' | 'compare first' | 'recover' | 'report' | 're
   readonly action: A;
 };
 
+/** The member list that a peer or an endpoint in this member's settings has returned. */
+export interface ListedCluster {
+  readonly url: string;
+  readonly members: readonly Member[];
+}
+
 export const verdictOn = {
   /**
    * Decides whether a starting member may continue, must first recover from a lost WAL, or must
@@ -66,6 +72,8 @@ export const verdictOn = {
       if (found.includes('disputed'))
         return diverged(finding, `${SECOND_CLUSTER}, or ${OLDER_RULES}`, true);
       if (found.includes('diverged')) return diverged(finding, OTHER_HISTORY);
+      if (found.includes('split') && listsOthers(config))
+        return split(config, 'an earlier start found that a listed peer runs');
     }
     return { action: found.includes('wal-lost') ? 'recover' : 'continue' };
   },
@@ -87,12 +95,41 @@ export const verdictOn = {
 
   /**
    * Decides from a peer's member list whether this member may bootstrap a cluster. As in etcd, the
-   * member may not if the list shows that a process has already run under its ID.
+   * member may not if the list shows that a process has already run under its ID. Nor may it if
+   * that peer's cluster has run and has no place for it, because there would then be two.
    */
-  listBeforeBootstrap(list: readonly Member[], self: MemberId): Verdict<'continue'> | StopVerdict {
-    if (!hasRun(list, self)) return { action: 'continue' };
-    const error = new BootstrapError(`member ${hexId(self)} has already been bootstrapped`);
+  listBeforeBootstrap(
+    config: Settings,
+    { url, members }: ListedCluster,
+    self: MemberId,
+  ): Verdict<'continue'> | StopVerdict {
+    if (hasRun(members, self)) {
+      const error = new BootstrapError(`member ${hexId(self)} has already been bootstrapped`);
+      return { action: 'stop', error };
+    }
+    const isListed = members.some((one) => one.id === self || isSelf(config, one, members));
+    if (isListed || !members.some(hasStarted) || config.extSkipDataCheck)
+      return { action: 'continue' };
+    const error = new BootstrapError(
+      `the listed peer ${url} runs a cluster without this member. To join that cluster, ${JOIN}. ` +
+        'To give it up, stop its members and empty their data directories',
+    );
     return { action: 'stop', error };
+  },
+
+  /**
+   * Decides whether a member that has only run alone may serve. It may not if a peer in its
+   * settings belongs to a cluster that has served, and in which this member has never run.
+   */
+  listedClusters(
+    config: Settings,
+    clusters: readonly ListedCluster[],
+  ): Verdict<'continue'> | StopVerdict {
+    const other = clusters.find(({ members }) => {
+      const started = members.filter(hasStarted);
+      return started.length > 0 && !started.some((one) => isSelf(config, one, members));
+    });
+    return other ? split(config, `the listed peer ${other.url} runs`) : { action: 'continue' };
   },
 
   /**
@@ -208,7 +245,37 @@ export const verdictOn = {
  * client URLs until it publishes them, which it does when it first runs.
  */
 function hasRun(list: readonly Member[], self: MemberId): boolean {
-  return list.some(({ id, clientUrls }) => id === self && clientUrls.length > 0);
+  return list.some((member) => member.id === self && hasStarted(member));
+}
+
+export function hasStarted({ clientUrls }: Member): boolean {
+  return clientUrls.length > 0;
+}
+
+/**
+ * Whether `member` of another cluster's `list` stands for this member. IDs do not tell: members
+ * that first ran with the default settings all have the same ID and the same peer URL.
+ */
+function isSelf(config: Settings, member: Member, list: readonly Member[]): boolean {
+  const sharesUrl = member.peerUrls.some((url) => config.initialAdvertisePeerUrls.includes(url));
+  return member.name === config.name || (sharesUrl && list.length > 1);
+}
+
+/** Whether the settings name other members of this member's cluster. */
+export function listsOthers(config: Settings): boolean {
+  return listedPeerUrls(config).length > 0 || config.extJoin.length > 0;
+}
+
+const JOIN = 'start this member with --ext-join, or add it with etcdctl member add';
+
+function split(config: Settings, finding: string): StopVerdict {
+  const error = new BootstrapError(
+    `this member is a cluster of its own, and ${finding} another one; nothing was deleted. To ` +
+      `keep the other cluster's keys, move ${config.dataDir} away, and ${JOIN}. To keep this ` +
+      `member's keys, stop the other cluster, delete ${effective(config).memberDir}/split, start ` +
+      'this member, and add the others with empty data directories',
+  );
+  return { action: 'stop', error, marker: 'split' };
 }
 
 /**
@@ -250,7 +317,7 @@ function diverged(finding: string, cause: string, isDisputed = false): StopVerdi
 
 export const LOST_WAL_REMEDY: string =
   `Nothing was deleted. Replace the member ${BY_HAND}; if it is the only one, run etcdutl ` +
-  'snapshot restore on a backup or on member/snap/db';
+  'snapshot restore on a backup, or with --skip-wal on its data directory';
 
 const SHORT_LOG_REMEDY =
   'Nothing was deleted. This leader will not send those entries again, so choose another with ' +

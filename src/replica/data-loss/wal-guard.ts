@@ -33,6 +33,7 @@ import type { PeerAddress } from '../../raft/peers.ts';
 import type { Raft } from '../../raft/raft.ts';
 import { BOOTSTRAP_TERM } from '../../raft/recovery.ts';
 import type { Member } from '../apply/members.ts';
+import type { OlderRules } from '../apply/older-rules.ts';
 import type { View } from '../apply/state-machine.ts';
 import type { Bootstrapped } from '../bootstrap/bootstrap.ts';
 import type { ReplicaOptions } from '../options.ts';
@@ -48,6 +49,11 @@ const HELD_MAX = 8;
 
 /** A member doubts its data if a leader repeats an append below its commit index this often. */
 const REPEATS_MAX = 20;
+
+const MISSED_RESTORE_ADVICE =
+  'a member has missed the restore, and the restore reused the cluster token. Stop all members, ' +
+  'and restore the backup on every one of them with a new --initial-cluster-token. If you meant to ' +
+  "restore only this member, start the others instead, and then replace it: a backup is not a member's data";
 
 interface GuardedReplica {
   readonly view: () => View;
@@ -68,9 +74,12 @@ interface GuardedReplica {
 export interface WaitExplanation {
   readonly reason: string;
   readonly members: readonly string[];
+  readonly advice?: string;
 }
 
 export class WalGuard {
+  /** False while every peer is known to check permissions as this server does. */
+  mayHaveOlderPeers = true;
   readonly #options: ReplicaOptions;
   readonly #started: Omit<Bootstrapped, 'state'>;
   readonly #raft: Raft;
@@ -89,6 +98,8 @@ export class WalGuard {
    */
   #hasMarker: boolean;
   #isUncompared: boolean;
+  #isInDoubt: boolean;
+  #doubts = 0;
   #isContradicted = false;
   /** Whether the leader's latest append had a lower commit index than this member's. */
   #isAheadOfLeader = false;
@@ -136,6 +147,7 @@ export class WalGuard {
     this.#isLogComplete = started.forced !== null;
     this.#hasMarker = started.raft.abstains;
     this.#isUncompared = started.isUncompared;
+    this.#isInDoubt = started.isInDoubt;
     this.#isBlank = isBlank(started.raft);
     this.#hasStartedBlank = this.#isBlank;
   }
@@ -157,6 +169,27 @@ export class WalGuard {
    */
   get isContradicted(): boolean {
     return this.#isContradicted || (this.#isAheadOfLeader && !this.#isLogComplete);
+  }
+
+  /** See `ReplicaStatus.isInDoubt`. */
+  get isInDoubt(): boolean {
+    return this.#isInDoubt;
+  }
+
+  /** Counts the transactions that have caused doubt. Only a comparison after the latest one counts. */
+  get doubts(): number {
+    return this.#doubts;
+  }
+
+  /** Called when this member has refused a transaction that members with `rules` would apply. */
+  doubt(rules: OlderRules): void {
+    // The peers' present versions say nothing about entries from before this start.
+    const isRuledOut = rules === 'permissions' && !this.mayHaveOlderPeers && this.#isLogComplete;
+    const isAlone = this.#replica.view().members.list().length === 1;
+    if (isRuledOut || isAlone || this.#options.config.extSkipDataCheck) return;
+    if (!this.#isInDoubt) this.#write(() => setMarker(this.#options, 'in-doubt'));
+    this.#isInDoubt = true;
+    this.#doubts++;
   }
 
   /**
@@ -185,6 +218,10 @@ export class WalGuard {
   }
 
   get awaited(): WaitExplanation | null {
+    if (this.#raft.abstains && this.#isBlank && this.#started.isRestored) {
+      const reason = 'the other members, because one that was not restored has the same cluster ID';
+      return { reason, members: this.#others(), advice: MISSED_RESTORE_ADVICE };
+    }
     if (this.#raft.abstains) {
       const reason = 'a quorum of the other members, because it has lost its WAL';
       return { reason, members: this.#others() };
@@ -434,7 +471,9 @@ export class WalGuard {
    */
   compared(): void {
     if (this.#isUncompared) this.#write(() => clearMarker(this.#options, 'uncompared'));
+    if (this.#isInDoubt) this.#write(() => clearMarker(this.#options, 'in-doubt'));
     this.#isUncompared = false;
+    this.#isInDoubt = false;
     this.#isContradicted = false;
   }
 

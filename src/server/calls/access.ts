@@ -85,6 +85,7 @@ export function keepingWrites(caller: Caller): Caller {
 
 /** The part of the replica that knows users and roles. */
 type Users = Pick<ReplicaReads, 'applied' | 'whenApplied'> & {
+  readonly isInDoubt?: boolean;
   view(): { readonly auth: AuthView };
 };
 
@@ -180,6 +181,11 @@ export class Access {
     return who;
   }
 
+  /** Throws while this member's keys may differ from the cluster's. Nobody may read them then. */
+  requireTrustedKeys(): void {
+    if (this.#replica.isInDoubt) throw errors.keysInDoubt;
+  }
+
   /**
    * Authorizes and runs a read that bypasses the Raft log. As in etcd, it fails with
    * `authOldRevision` if the auth revision has changed by the time the read completes.
@@ -189,6 +195,7 @@ export class Access {
    * began before authentication was enabled must not return what was written afterwards.
    */
   guard<T>(caller: Caller | undefined, check: Check, get: () => T | Promise<T>): T | Promise<T> {
+    this.requireTrustedKeys();
     if (this.enabled) return this.#guard(caller, check, get);
     const result = get();
     if (!(result instanceof Promise) || caller?.account === undefined) return result;
@@ -203,6 +210,7 @@ export class Access {
     const refused = check(who);
     if (refused !== null) throw refused;
     const result = await get();
+    this.requireTrustedKeys();
     const { revision } = this.auth;
     if (who.revision === 0 || who.revision === revision) return result;
     if (caller?.account?.hasWaited !== true) throw errors.authOldRevision;

@@ -7,6 +7,7 @@
  * This hides which users exist, except for `noPassword` users, who get a different error.
  */
 
+import { isPermissionRange } from '../../auth/permissions.ts';
 import type { Passwords, TokenProvider } from '../../auth/token-provider.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { isBefore } from '../../base/version.ts';
@@ -184,7 +185,19 @@ export function createAuth(
     },
 
     roleDelete: headerOnlyHandler('authRoleDelete'),
-    roleGrantPermission: headerOnlyHandler('authRoleGrantPermission'),
+
+    async roleGrantPermission(request, caller) {
+      // Older patch releases accept an empty range. Their auth revision would then be ahead of this
+      // member's, and they would refuse the writes that it acknowledges.
+      const isEmptyRange = request.perm !== null && !isPermissionRange(request.perm);
+      if (isEmptyRange && isBefore(replica.view().clusterVersion, 6)) {
+        await access.requireAdmin(caller);
+        throw errors.invalidAuthMgmt;
+      }
+      await propose('authRoleGrantPermission', request, caller);
+      return { header: header() };
+    },
+
     roleRevokePermission: headerOnlyHandler('authRoleRevokePermission'),
   };
 }

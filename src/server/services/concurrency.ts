@@ -283,6 +283,7 @@ async function followLeaders(
       const where = { key: prefix, rangeEnd: prefixEnd(prefix), from };
       const first = await nextChange(deps.hub, caller, where, ({ type }) => type === 'put');
       if (caller.cancelled) throw errors.contextCanceled;
+      deps.access.requireTrustedKeys();
       kv = first.kv;
       from = first.revision + 1;
       output.send({ header: { ...header, revision: first.revision }, kv });
@@ -294,7 +295,7 @@ async function followLeaders(
 
 /** Streams the updates to the leader's key, and resolves when the key is deleted. */
 function followLeader(
-  { hub, responses }: ConcurrencyDeps,
+  { hub, access, responses }: ConcurrencyDeps,
   caller: Caller,
   output: Output<LeaderResponse>,
   { header, key, from }: { header: ResponseHeader; key: Key; from: Revision },
@@ -319,6 +320,7 @@ function followLeader(
       queue?.wait(watcher, bytes);
       return 'later';
     }
+    access.requireTrustedKeys();
     for (const event of events) {
       if (event.type === 'delete') return event;
       output.send({ header: { ...header, revision: event.revision }, kv: event.kv });

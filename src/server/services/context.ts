@@ -26,6 +26,8 @@ export interface ServiceContext extends RuntimePorts {
   readonly space: Space;
   readonly access: Access;
   readonly responses: ResponseMemory;
+  /** Whether clients may have seen revisions that a restore has discarded. */
+  readonly isRestored?: (() => boolean) | undefined;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly observation: {
     readonly kv: KvObserver;

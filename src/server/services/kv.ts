@@ -20,6 +20,7 @@ import type { EncodedKeyValue } from '../../codec/key-value.ts';
 import { varintSize } from '../../codec/raftpb.ts';
 import { pairBytes, type RangeResult, type ReadOptions, readOptions } from '../../mvcc/range.ts';
 import { putCost, txnCost } from '../../replica/apply/entry.ts';
+import { dependsOnRelease, refusalOf } from '../../replica/apply/older-rules.ts';
 import { readTxn } from '../../replica/apply/txn.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
@@ -130,11 +131,30 @@ async function txn(
     writes.run(returnedBy(ops), who, caller, (user) =>
       replica.propose('txn', request, user, { caller }),
     );
-  const outcome = ops.every(isRange)
+  const isReadOnly = ops.every(isRange);
+  if (!isReadOnly && dependsOnRelease(request, replica.view())) {
+    await checkBeforeProposal(context, request, caller);
+  }
+  const outcome = isReadOnly
     ? await readOnlyTxn(context, request, caller)
     : await write(access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY);
   const { revision, succeeded, responses } = outcome;
   return { header: headerAt(context, revision), succeeded, responses };
+}
+
+/** Rejects if this server would refuse the transaction, which an older member might still apply. */
+async function checkBeforeProposal(
+  context: ServiceContext,
+  request: TxnRequest,
+  caller: Caller | undefined,
+): Promise<void> {
+  await context.replica.readBarrier(caller);
+  const who = await context.access.identify(caller);
+  context.access.requireTrustedKeys();
+  const refused = await readInSteps(context, { revision: 0, caller }, (view) =>
+    refusalOf(request, who, view),
+  );
+  if (refused !== null) throw refused;
 }
 
 async function readOnlyTxn(

@@ -107,6 +107,7 @@ export function createMaintenance(
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
       if (replica.lead === null) messages.push(errors.noLeader.message);
       if (isDamaged()) messages.push(errors.storageDamaged.message);
+      if (replica.isInDoubt) messages.push(errors.keysInDoubt.message);
       for (const { memberId, alarm } of orderPolicy?.shuffled('map', alarms.list()) ??
         alarms.list()) {
         messages.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
@@ -220,6 +221,7 @@ async function streamSnapshot(
   };
   await replica.flush();
   await pace();
+  if (replica.isInDoubt) throw errors.keysInDoubt;
   const version = replica.view().clusterVersion;
   const started = clock.monotonic();
   const image = await openImage(engine, pace);

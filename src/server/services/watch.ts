@@ -37,6 +37,7 @@ import { headerAt, type ServiceContext } from './context.ts';
 import { StallTimer } from './stall-timer.ts';
 import { type PacedWatch, WatchPacer } from './watch-pacer.ts';
 import { type EventBatch, EventEncoder, encodeResponse } from './watch-responses.ts';
+import { WatchesAhead } from './watches-ahead.ts';
 
 /** The Watch method table, changed to accept responses that are already encoded. */
 export const WATCH = {
@@ -52,7 +53,7 @@ export const WATCH = {
 export interface WatchService extends Service<typeof WATCH> {
   streamCount(): number;
   /** Rechecks permissions and sends due progress notifications. Called once per heartbeat. */
-  tick(nowMs: number): void;
+  tick(nowMs: number): Promise<void> | undefined;
 }
 
 /** etcd's watch ID for responses that apply to no watch, or to all watches of the stream. */
@@ -81,6 +82,7 @@ interface Shared {
   readonly budget: RequestBudget;
   readonly encoder: EventEncoder;
   readonly pacer: WatchPacer;
+  readonly ahead: WatchesAhead;
   readonly socketClock: Clock;
 }
 
@@ -98,6 +100,7 @@ export function createWatch(
     budget: new RequestBudget(),
     encoder: new EventEncoder(context),
     pacer: new WatchPacer(context.clock, isPaced && behaviorOf(context.config).keepsOrder),
+    ahead: new WatchesAhead(context),
     socketClock,
   };
   return {
@@ -111,6 +114,7 @@ export function createWatch(
       shared.encoder.clear();
       context.replica.view().hub.tick();
       for (const stream of streams) stream.tick(nowMs);
+      return shared.ahead.tick();
     },
   };
 }
@@ -120,6 +124,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #budget: RequestBudget;
   readonly #encoder: EventEncoder;
   readonly #pacer: WatchPacer;
+  readonly #ahead: WatchesAhead;
   readonly #socketClock: Clock;
   readonly #caller: Caller;
   readonly #output: Output<Message>;
@@ -154,7 +159,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   constructor(
     context: ServiceContext,
-    { budget, encoder, pacer, socketClock }: Shared,
+    { budget, encoder, pacer, ahead, socketClock }: Shared,
     caller: Caller,
     output: Output<Message>,
     onClose: () => void,
@@ -163,6 +168,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#budget = budget;
     this.#encoder = encoder;
     this.#pacer = pacer;
+    this.#ahead = ahead;
     this.#socketClock = socketClock;
     this.#caller = caller;
     this.#output = output;
@@ -235,6 +241,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     events: readonly Event[],
     revision: Revision,
   ): boolean | Steps<boolean> {
+    this.#context.access.requireTrustedKeys();
     const watch = this.#byWatcher.get(watcher);
     if (watch === undefined || !this.#checkPermission(watch)) return this.#skip(watcher);
     const { bufferedBytes } = this.#output;
@@ -320,6 +327,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   tick(nowMs: number): void {
+    if (this.#context.replica.isInDoubt) return this.#output.end(errors.keysInDoubt);
     const now = effectiveAuthRevision(this.#context.access.auth);
     if (this.#checkedAtRevision !== now) {
       this.#checkedAtRevision = now;
@@ -443,6 +451,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     };
     this.#watches.set(id, watch);
     this.#byWatcher.set(watch.watcher, watch);
+    this.#ahead.add(watch.watcher);
   }
 
   /**
@@ -477,6 +486,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #remove(watch: Watch): void {
     const { id, watcher } = watch;
     this.#pacer.discard(watch);
+    this.#ahead.delete(watcher);
     this.#context.replica.view().hub.cancel(watcher);
     this.#budget.release(watch.bytes);
     this.#watches.delete(id);
@@ -529,7 +539,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   /** As in etcd, a watch that starts at a future revision does not count as synced. */
   #isSynced({ watcher, startRevision }: Watch): boolean {
     // A watch that was compacted or has lost its permission no longer receives events.
-    if (!this.#byWatcher.has(watcher)) return false;
+    if (!this.#byWatcher.has(watcher) || this.#context.replica.isInDoubt) return false;
     return watcher.state === 'live' && startRevision <= this.#context.replica.view().store.revision;
   }
 

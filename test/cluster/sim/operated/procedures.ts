@@ -124,6 +124,7 @@ export const PROCEDURES = {
     await site.stop(...lost, survivor);
     site.acknowledged = new Map([...site.acknowledged].filter(([, at]) => at === survivor));
     site.members = [survivor];
+    await survivor.disk.lose('data/member/forced');
     survivor.forcesNewCluster = true;
     site.start(survivor);
     await whenServing(site);
