@@ -7,6 +7,7 @@
 import { describe, expect, it } from 'vitest';
 import { withCluster } from '../cluster/support/cluster.ts';
 import type { Member } from '../cluster/support/member.ts';
+import { until } from '../support/until.ts';
 import { olderThan } from './binaries.ts';
 import { programsWith, RELEASES } from './etcd-releases.ts';
 import type { Message } from './proto.ts';
@@ -15,10 +16,15 @@ const key = Buffer.from('key');
 const other = Buffer.from('other');
 const NOSPACE = { memberID: 1, alarm: 1 };
 
-/** Whether each member has the key, by a linearizable read. */
+/** Whether each member has the key, by a linearizable read. Ours may first compare its keys. */
 function whoHasKey(members: readonly Member[]): Promise<boolean[]> {
+  const read = async ({ api }: Member) => {
+    const reply = await api.call('KV/Range', { key });
+    if (!reply.ok) expect(reply.text).toContain('keys may differ');
+    return reply.ok && reply.message;
+  };
   return Promise.all(
-    members.map(async ({ api }) => 'kvs' in (await api.must('KV/Range', { key }))),
+    members.map(async (one) => 'kvs' in (await until('a read', () => read(one), 60_000))),
   );
 }
 
@@ -51,12 +57,8 @@ describe.each(RELEASES)('etcd %s', (version) => {
       const proposer = target === 'etcd' ? first : third;
       const success = [{ request_put: { key } }, { request_range: { key, revision: 100 } }];
       await expectRefusal(proposer, 'KV/Txn', { success }, 'future revision');
-      const writes = olderThan(version, 3, 7);
-      expect(await whoHasKey(cluster.members)).toEqual([
-        writes && proposer !== first,
-        writes,
-        false,
-      ]);
+      const writes = olderThan(version, 3, 7) && proposer === first;
+      expect(await whoHasKey(cluster.members)).toEqual([false, writes, false]);
     });
   });
 
