@@ -36,8 +36,11 @@ export type Lost<
               ? LostKeys<Old, New, Path, Depth>
               : never;
 
+/** The one option that was removed on purpose is left out. */
+type Kept<Old> = Exclude<keyof Old & string, 'extOpenMemberList'>;
+
 type LostKeys<Old, New, Path extends string, Depth extends 0[]> = {
-  [K in keyof Old & string]: K extends Keys<New>
+  [K in Kept<Old>]: K extends Keys<New>
     ? Lost<Old[K], At<New, K>, `${Path}.${K}`, [...Depth, 0]>
     : `${Path}.${K}`;
-}[keyof Old & string];
+}[Kept<Old>];
