@@ -3,13 +3,13 @@
  * it before they restart a member. It opens no port and no data directory, and writes no file.
  */
 
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { Boundary } from '../../base/boundary.ts';
 import { parseCommandLine } from '../../config/command-line.ts';
 import { loadConfigText } from '../../config/file.ts';
 import type { Settings } from '../../config/flags.ts';
-import { compactionOf, listenerProblem } from '../../config/start.ts';
+import { compactionOf, effective, listenerProblem } from '../../config/start.ts';
 import { splitUrl } from '../../config/url.ts';
 import { silentLog } from '../../log/log.ts';
 import { openSecurity } from '../../member/security.ts';
@@ -48,7 +48,8 @@ function settingsOfProcess(pid: string): Settings {
   const variables = read('environ').map((line) => line.split(/=(.*)/s, 2));
   process.chdir(`/proc/${pid}/cwd`);
   const config = settingsOf(argv.slice(Math.max(script, 0) + 1), Object.fromEntries(variables));
-  if (config.forceNewCluster) {
+  // With this marker file, a restart ignores the setting if it would remove members.
+  if (config.forceNewCluster && !existsSync(`${effective(config).memberDir}/forced`)) {
     throw new Error('--force-new-cluster is still set, and a restart would apply it: remove it');
   }
   return config;

@@ -62,6 +62,8 @@ describe.runIf(process.platform === 'linux')('check-conf --pid', () => {
     expect(await check(member.pid)).toEqual(refusal('ETCD_HOST_WHITELIST is ignored'));
     write('host-whitelist: a=b\nforce-new-cluster: true');
     expect(await check(member.pid)).toEqual(refusal('--force-new-cluster is still set'));
+    writeFileSync(join(cwd, 'default.etcd/member/forced'), '');
+    expect(await check(member.pid)).toEqual(VALID);
   });
 
   it('does not pass a process that is no member', async () => {
