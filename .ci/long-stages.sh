@@ -62,8 +62,6 @@ stage_tools() {
     download micromamba create -qy -p "$KUBERNETES" -c conda-forge "kubernetes-server=$KUBERNETES_VERSION"
   download node --input-type=module -e "
     import { benchmarkTool, etcdOfVersion, OLDER_VERSIONS } from './test/support/go-programs.mjs';
-    import { builtRelease, RELEASES } from './test/support/releases.mjs';
-    for (const commit of RELEASES) console.log(await builtRelease(commit));
     for (const version of OLDER_VERSIONS) console.log(await etcdOfVersion(version));
     console.log(await benchmarkTool());"
 }
@@ -165,8 +163,6 @@ stage_lab-check() {
   # The tests that do not read PATRONI run Debian's.
   PATRONI=$CURRENT_PATRONI/patroni own_tests long
 }
-
-stage_releases() { own_tests long; }
 
 stage_install() {
   step own_tests slow

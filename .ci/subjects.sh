@@ -17,7 +17,6 @@ subject_of() {
     test/patroni/slow-disks.* | test/patroni/absent-member.* | test/patroni/learner.* | test/patroni/lost-token.*) SUBJECT=dcs ;;
     test/patroni/check* | test/patroni/matrix* | test/patroni/settings.*) SUBJECT=lab-check ;;
     test/patroni/*) SUBJECT=lab ;;
-    test/package/released/*) SUBJECT=releases ;;
     test/package/node-only.*) SUBJECT=project ;;
     test/package/*.slow.* | test/package/examples.* | test/package/new-projects.*) SUBJECT=install ;;
     test/package/matrix.* | test/package/platforms.* | test/package/reproducible.*) SUBJECT=install ;;
@@ -52,7 +51,6 @@ affects() {
     test/server/leaks/*) [ "$1" = leaks ] ;;
     test/storage/power-cuts/*) [ "$1" = power-cuts ] ;;
     test/server/fuzz/* | test/server/clients/*) [[ $1 =~ ^(clients|speed|project)$ ]] ;;
-    test/package/released/*) [[ $1 =~ ^(releases|storage|project)$ ]] ;;
     test/patroni/*) [[ $1 =~ ^(dcs|lab|lab-check|package|install|project)$ ]] ;;
     test/compat/etcd-e2e.sh) [ "$1" = etcd-e2e ] ;;
   esac

@@ -3,7 +3,7 @@
  * heartbeat makes too many calls.
  */
 
-import { NEWEST_RELEASE } from '../test/support/releases.mjs';
+import { PREVIOUS_RELEASE } from '../test/support/releases.mjs';
 import { HEARTBEAT, HEARTBEAT_CALLS_MAX } from './heartbeat.ts';
 import { type Result, valuesOf } from './results.ts';
 import { ROWS } from './rows.ts';
@@ -20,7 +20,7 @@ export const GUARDED_ROWS = [
  * add up. Running all releases at once would overload two cores, which distorts the ratios.
  */
 const BEST_RELEASE = '0.6.0';
-export const GUARD_RELEASES = [...new Set([BEST_RELEASE, NEWEST_RELEASE])];
+export const GUARD_RELEASES = [...new Set([BEST_RELEASE, PREVIOUS_RELEASE])];
 
 interface Verdict {
   readonly passed: boolean;

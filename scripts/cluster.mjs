@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { referenceProgram } from '../test/support/go-programs.mjs';
-import { builtRelease, RELEASES } from '../test/support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../test/support/releases.mjs';
 
 const ROOT = join(import.meta.dirname, '..');
 const VITEST = [join(ROOT, 'node_modules/.bin/vitest'), 'run', '--project', 'cluster'];
@@ -19,8 +19,7 @@ if (probe.status !== 0) {
 }
 
 // The namespace cannot reach the Go module proxy or the npm registry.
-const releases = process.env['NEWEST_RELEASE_ONLY'] ? RELEASES.slice(-1) : RELEASES;
-for (const commit of releases) await builtRelease(commit);
+await builtRelease(PREVIOUS_RELEASE);
 for (const name of ['etcd', 'etcdctl', 'etcdutl']) await referenceProgram(name);
 
 const { status } = spawnSync('unshare', [...UNSHARE, ...VITEST, ...process.argv.slice(2)], {

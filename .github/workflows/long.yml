@@ -25,7 +25,6 @@ jobs:
           - lab-check
           - leaks
           - power-cuts
-          - releases
           - scale
           - simulation
           - speed

@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms, type Program } from './support/programs.ts';
@@ -13,8 +13,8 @@ import { findPrograms, type Program } from './support/programs.ts';
 const { tested, others, ctl } = await findPrograms();
 const released = {
   ...tested,
-  label: 'etcd-node 0.5.0',
-  command: [process.execPath, `${await builtRelease('0.5.0')}/dist/etcd.js`],
+  label: `etcd-node ${PREVIOUS_RELEASE}`,
+  command: [process.execPath, `${await builtRelease(PREVIOUS_RELEASE)}/dist/etcd.js`],
 };
 const WAITS = 'a quorum of the other members, because it has lost its WAL';
 const key = Buffer.from('k');

@@ -8,7 +8,7 @@ import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { filesIn } from '../support/damage.ts';
 import { post, postJson } from '../support/post.ts';
-import { builtRelease, NEWEST_RELEASE } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { until } from '../support/until.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import { withHostsFile } from './support/hosts-file.ts';
@@ -19,7 +19,7 @@ const { tested, others, ctl } = await findPrograms();
 const released = {
   ...tested,
   label: 'the last release',
-  command: [process.execPath, join(await builtRelease(NEWEST_RELEASE), 'dist/etcd.js')],
+  command: [process.execPath, join(await builtRelease(PREVIOUS_RELEASE), 'dist/etcd.js')],
 };
 const NO_QUORUM = 'no endpoint responds with a quorum';
 

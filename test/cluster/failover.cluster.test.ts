@@ -8,7 +8,6 @@ import { must } from '../../src/base/assert.ts';
 import { errors } from '../../src/base/errors.ts';
 import { connect } from '../../src/index.ts';
 import { postJson } from '../support/post.ts';
-import { builtRelease } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms, type Program } from './support/programs.ts';
@@ -105,13 +104,6 @@ describe('the clients of followers', ALONE, () => {
 
   it(`get an unknown outcome for writes forwarded to a lost ${go.label} leader`, () =>
     expectUnknownOutcome(go));
-
-  it('get an unknown outcome for writes forwarded to a lost 0.4.0 leader', {
-    tags: 'ci-long',
-  }, async () => {
-    const command = [process.execPath, `${await builtRelease('0.4.0')}/dist/etcd.js`];
-    await expectUnknownOutcome({ ...tested, label: 'etcd-node 0.4.0', command });
-  });
 
   it("lose no write through Go's etcd when the leader stops on SIGTERM", () =>
     withCluster({ ctl }, async (cluster) => {

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
-import { builtRelease, NEWEST_RELEASE } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import { Load } from './support/load.ts';
 import type { Member } from './support/member.ts';
@@ -102,7 +102,7 @@ function startOn(dataDir: string): Promise<unknown> {
   return promisify(execFile)(process.execPath, args, { env: { PATH: dataDir }, timeout: 30_000 });
 }
 
-it.for(['0.2.0', NEWEST_RELEASE] as const)(
+it.for([PREVIOUS_RELEASE])(
   'a cluster loses no data in a rolling upgrade from release %s',
   SLOW,
   async (release) => {

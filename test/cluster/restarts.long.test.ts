@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { Prng } from '../compat/random.ts';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { headerOf } from './support/api.ts';
 import { withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
@@ -15,8 +15,8 @@ const RESTARTS = Number(process.env['RESTARTS'] ?? 20);
 const { tested, others, ctl } = await findPrograms();
 const released = {
   ...tested,
-  label: 'etcd-node 0.6.0',
-  command: [process.execPath, `${await builtRelease('0.6.0')}/dist/etcd.js`],
+  label: `etcd-node ${PREVIOUS_RELEASE}`,
+  command: [process.execPath, `${await builtRelease(PREVIOUS_RELEASE)}/dist/etcd.js`],
 };
 
 interface Load {

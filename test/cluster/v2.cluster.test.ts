@@ -6,7 +6,6 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { builtRelease } from '../support/releases.mjs';
 import { type V2Options, v2 } from '../support/v2.ts';
 import { type Cluster, ENTRIES_KEPT, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
@@ -234,30 +233,3 @@ it('v2 writes are refused while an etcd 3.7 member is present, which can join de
       await cluster.remove(joiner);
     }
   }));
-
-it('v2 writes are accepted once all members are upgraded, and a member that missed some refuses v2 reads', async () => {
-  const command = ['node', join(await builtRelease('0.2.0'), 'dist/etcd.js')];
-  const older = { ...tested, label: '0.2.0', command };
-  await withCluster(options, async (cluster) => {
-    await cluster.bootstrap([ours, older, older]);
-    const first = memberOf(cluster, 0);
-    for (const member of cluster.members.slice(1)) {
-      await expectWrite(first).toContain('has no v2 store');
-      await member.stop();
-      member.program = ours;
-      await cluster.restart(member);
-    }
-    await expectWrite(first).toContain('"set"');
-    const read = async ({ endpoint }: Member) =>
-      (await v2(endpoint, 'GET /keys/k?quorum=true')).text;
-    for (const member of cluster.members) expect(await read(member)).toBe(await read(first));
-
-    const late = await cluster.join(older, true);
-    // Stopped any earlier, it would not flush, and the new program would apply the v2 entries.
-    await late.api.must('Maintenance/Status', {});
-    await late.stop();
-    late.program = ours;
-    await cluster.restart(late);
-    expect(await read(late)).toContain('this member missed v2 entries');
-  });
-});

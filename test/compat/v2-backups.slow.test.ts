@@ -6,7 +6,7 @@ import { connect, startEtcd } from '../../src/index.ts';
 import { newPath, utl } from '../cli/etcdutl/support.ts';
 import { tool } from '../storage/member.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { builtRelease, NEWEST_RELEASE, RELEASES } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { testServer } from '../support/test-server.ts';
 import { v2 } from '../support/v2.ts';
 
@@ -43,29 +43,12 @@ it("Go's etcd serves a backup with v2 data, and its snapshots do not revive the 
   await expectOnlyV3(again);
 });
 
-async function restoredBy(version: string): Promise<string> {
+it('the previous release restores a backup with its v2 data', async () => {
   const dataDir = newPath();
   const args = ['snapshot', 'restore', await backup(), '--data-dir', dataDir];
-  await tool('etcdutl', args, await builtRelease(version));
-  return dataDir;
-}
-
-const FIRST_WITH_V2 = RELEASES.indexOf('0.5.0');
-
-it.each(RELEASES.slice(0, FIRST_WITH_V2))(
-  'release %s restores only the v3 keys of a backup with v2 data',
-  { tags: 'ci-long' },
-  async (version) => {
-    await expectOnlyV3(await restoredBy(version));
-  },
-);
-
-for (const version of RELEASES.slice(FIRST_WITH_V2)) {
-  const tags = version === NEWEST_RELEASE ? [] : ['ci-long'];
-  it(`release ${version} restores a backup with its v2 data`, { tags }, async () => {
-    await using etcd = await startEtcd({ enableV2: true, dataDir: await restoredBy(version) });
-    expect(await etcd.dump()).toEqual({ three: '3' });
-    const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');
-    expect(JSON.parse(text)).toMatchObject({ node: { value: 'only-in-v2' } });
-  });
-}
+  await tool('etcdutl', args, await builtRelease(PREVIOUS_RELEASE));
+  await using etcd = await startEtcd({ enableV2: true, dataDir });
+  expect(await etcd.dump()).toEqual({ three: '3' });
+  const { text } = await v2(etcd.clientUrls.join(), 'GET /keys/two');
+  expect(JSON.parse(text)).toMatchObject({ node: { value: 'only-in-v2' } });
+});

@@ -1,12 +1,10 @@
-// Upgrades the deb and RPM of each release, made by its own script, to this build. Needs root.
+// Upgrades the deb and RPM of earlier releases, made by its own script, to this build. Needs root.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { IS_FULL } from '../support/full.ts';
-import { RELEASES } from '../support/releases.mjs';
-import { compareVersions } from '../support/versions.ts';
-import { packagesOf, VERSION } from './package-files.ts';
+import { PREVIOUS_RELEASE } from '../support/releases.mjs';
+import { packagesOf, RELEASE_0_7, VERSION } from './package-files.ts';
 import { Sandbox } from './sandbox.ts';
 import { buildPackages } from './staged.ts';
 
@@ -49,40 +47,33 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
   }
 }
 
-/** These have the maintainer scripts, unit and configuration of 0.3.0. */
-const REPEATS = IS_FULL ? [] : ['0.4.0', '0.5.0', '0.6.0'];
-
-describe.each(RELEASES.filter((version) => !REPEATS.includes(version)))(
-  'an upgrade from release %s',
-  (version) => {
-    it.each(Object.entries(MANAGERS))(
-      'with the %s package keeps data and settings',
-      async (kind, manager) => {
-        const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
-        onTestFinished(() => machine.close());
-        const install = async (paths: string[]) => {
-          const path = paths.find((each) => each.endsWith(`.${kind}`)) ?? `no ${kind}`;
-          await machine.copy(path, '/tmp/');
-          await machine.sh(`${manager.install} /tmp/${basename(path)} </dev/null`);
-        };
-        await machine.sh(`dpkg --purge --force-all etcd-client etcd-server
+// The maintainer scripts have a branch of their own for releases up to 0.7.0.
+describe.each([RELEASE_0_7, PREVIOUS_RELEASE])('an upgrade from release %s', (version) => {
+  it.each(Object.entries(MANAGERS))(
+    'with the %s package keeps data and settings',
+    async (kind, manager) => {
+      const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
+      onTestFinished(() => machine.close());
+      const install = async (paths: string[]) => {
+        const path = paths.find((each) => each.endsWith(`.${kind}`)) ?? `no ${kind}`;
+        await machine.copy(path, '/tmp/');
+        await machine.sh(`${manager.install} /tmp/${basename(path)} </dev/null`);
+      };
+      await machine.sh(`dpkg --purge --force-all etcd-client etcd-server
       rm -rf /etc/etcd /var/lib/etcd
       ${RPM} --initdb`);
 
-        await install(Object.values(await packagesOf(version)));
-        // Releases before 0.4.0 report themselves as 0.1.0.
-        const reported = compareVersions(version, '0.4.0') < 0 ? '0.1.0' : version;
-        expect(await machine.sh(manager.version)).toContain(`+node${reported}-1`);
-        await machine.sh(`echo '# mine' >>${CONFIG}`);
-        await request(machine, 'put', { key: 'aw==', value: 'dg==' });
+      await install(Object.values(await packagesOf(version)));
+      expect(await machine.sh(manager.version)).toContain(`+node${version}-1`);
+      await machine.sh(`echo '# mine' >>${CONFIG}`);
+      await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 
-        await install(current);
-        expect(await machine.sh(manager.version)).toBe(VERSION);
-        expect(await machine.sh(manager.verify)).toBe('');
-        expect(await machine.sh(`tail -n 1 ${CONFIG}`)).toBe('# mine');
-        expect(await request(machine, 'range', { key: 'aw==' })).toContain('"value":"dg=="');
-        expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.5\n/);
-      },
-    );
-  },
-);
+      await install(current);
+      expect(await machine.sh(manager.version)).toBe(VERSION);
+      expect(await machine.sh(manager.verify)).toBe('');
+      expect(await machine.sh(`tail -n 1 ${CONFIG}`)).toBe('# mine');
+      expect(await request(machine, 'range', { key: 'aw==' })).toContain('"value":"dg=="');
+      expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.5\n/);
+    },
+  );
+});

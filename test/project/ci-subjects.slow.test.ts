@@ -45,8 +45,6 @@ function usedBy(tests: readonly string[]): string[] {
       const file = join(dirname(path), target);
       if (FILES.includes(file) && !file.startsWith('src/')) used.add(file);
     }
-    // The tests of earlier releases read the pages of those releases.
-    if (path.startsWith('test/package/released/')) continue;
     for (const [name] of code.matchAll(/[a-z-]+\.md(?=')/g)) {
       for (const page of FILES.filter((file) => basename(file) === name)) used.add(page);
     }

@@ -12,7 +12,7 @@ import {
   runScript,
   scriptOf,
 } from '../support/page.ts';
-import { builtRelease } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { onOneMachine, securityCertificates } from './page-commands.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
@@ -90,7 +90,7 @@ async function commandsOf(page: string): Promise<string> {
   const states = STATES.get(page);
   if (states === undefined) return scriptOf(textOf(page));
   const commands = scriptOf(textOf(page), (title) => `section "${title}"\n`);
-  return `RELEASE='${await builtRelease('0.2.0')}'\n${read(states)}${commands}finish\n`;
+  return `RELEASE='${await builtRelease(PREVIOUS_RELEASE)}'\n${read(states)}${commands}finish\n`;
 }
 
 describe('the shell commands succeed and print the documented output in', () => {

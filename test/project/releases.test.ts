@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { PACKAGE_VERSION } from '../../src/base/version.ts';
-import { commitOf, NEWEST_RELEASE, RELEASES } from '../support/releases.mjs';
-import { asOf, compareVersions } from '../support/versions.ts';
+import { commitOf, PREVIOUS_RELEASE, RELEASES } from '../support/releases.mjs';
+import { compareVersions } from '../support/versions.ts';
 
 it('the table of releases has those of the changelog, oldest first', () => {
   const changelog = readFileSync(new URL('../../CHANGELOG.md', import.meta.url), 'utf8');
@@ -13,15 +13,12 @@ it('the table of releases has those of the changelog, oldest first', () => {
 });
 
 it('a release is found by its version or commit, and an unknown version is refused', () => {
-  const commit = commitOf(NEWEST_RELEASE);
+  const commit = commitOf(PREVIOUS_RELEASE);
   expect(commit).toMatch(/^[\da-f]{7,}$/);
   expect(commitOf(commit)).toBe(commit);
   expect(() => commitOf('0.0.1')).toThrow('0.0.1 is not a release');
 });
 
-it('0.10.0 sorts after 0.9.0, and inherits its row in a table', () => {
+it('0.10.0 sorts after 0.9.0', () => {
   expect(['0.10.0', '0.9.0', '0.1.0'].sort(compareVersions)).toEqual(['0.1.0', '0.9.0', '0.10.0']);
-  const table = { '0.1.0': 'old', '0.9.0': 'new' };
-  const rows = ['0.8.0', '0.9.0', '0.10.0'].map((version) => asOf(version, table));
-  expect(rows).toEqual(['old', 'new', 'new']);
 });

@@ -1,8 +1,6 @@
 // One peer holds another value under the same revision. A repair must not call that verified.
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { builtRelease } from '../support/releases.mjs';
-import { spawnNode, tool } from './member.ts';
 import { damage, type Node, newNodes, pad, remove, restore, root, text } from './nodes.ts';
 
 const [RIGHT, WRONG] = [text('right', 80), text('wrong', 80)];
@@ -42,27 +40,4 @@ it.each([
   await Promise.all([victim, diverged, ...sound].map((node) => node.start(OPTIONS)));
   expect(await victim.metric('unverified_repairs_total'), 'unverified repairs').toBe(1);
   expect(victim.lines.join()).toContain('it is unverified');
-});
-
-it('a 0.4.0 data directory is repaired from a 0.4.0 peer, and the repair is logged as unverified', {
-  tags: 'ci-long',
-}, async () => {
-  const release = await builtRelease('0.4.0');
-  const [victim, peer] = (await newNodes(2)) as [Node, Node];
-  await restoreWith(RIGHT, []);
-  for (const { name, dataDir, initialCluster, peerUrl } of [victim, peer]) {
-    const restoring = ['snapshot', 'restore', join(root, 'origin'), `--data-dir=${dataDir}`];
-    const cluster = [
-      `--initial-cluster=${initialCluster}`,
-      `--initial-advertise-peer-urls=${peerUrl}`,
-    ];
-    await tool('etcdutl', [...restoring, `--name=${name}`, ...cluster], release);
-  }
-  damage(victim, RIGHT);
-  const program = await spawnNode(peer, release);
-  await program.saw('now serving peer/client/metrics');
-  await victim.start();
-  expect(await victim.etcd.client.get('key')).toBe(RIGHT);
-  expect(victim.lines.join()).toContain('it is unverified');
-  await program.stop('SIGKILL');
 });

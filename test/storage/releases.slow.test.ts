@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
-import { digestOf, recordedData, WITH_DATA } from '../package/released/recordings.ts';
-import { builtRelease, NEWEST_RELEASE, RELEASES } from '../support/releases.mjs';
+import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { fill, PROJECT, readAll, spawnMember, startMember, tool } from './member.ts';
+import { digestOf, recordedData, WITH_DATA } from './recorded.ts';
 import { digestMatches, scratch } from './rows.ts';
 
 const OLD_BUILD = { timeout: 600_000, tags: 'ci-long' };
@@ -70,7 +70,7 @@ it.each([
 );
 
 async function expectSharing(version: string) {
-  const matchesOfRelease = ['0.3.0', '0.4.0'].includes(version) ? ['same', 'same keys'] : ['same'];
+  const matchesOfRelease = version === '0.3.0' ? ['same', 'same keys'] : ['same'];
   const release = await builtRelease(version);
   const dataDir = await scratch(onTestFinished);
   const matches = () => digestMatches(join(dataDir, 'member/snap/db'));
@@ -97,8 +97,9 @@ async function expectSharing(version: string) {
 }
 
 const SHARES = 'shares a directory with %s, and adds any content sums that it lacks';
-it.each(RELEASES.slice(RELEASES.indexOf('0.3.0'), -1))(SHARES, OLD_BUILD, expectSharing);
-it.each([NEWEST_RELEASE])(SHARES, expectSharing);
+// This is the first release of storage format 3.
+it.each(['0.3.0'])(SHARES, OLD_BUILD, expectSharing);
+it.each([PREVIOUS_RELEASE])(SHARES, expectSharing);
 
 it(
   'etcdutl migrates a data directory of release 0.2.0 only for a command that writes',

@@ -1,6 +1,6 @@
 /** The released versions, oldest first. */
 export const RELEASES: readonly string[];
-export const NEWEST_RELEASE: string;
+export const PREVIOUS_RELEASE: string;
 /** The commit of a released version. A commit stands for itself, and any other version throws. */
 export function commitOf(name: string): string;
 /**

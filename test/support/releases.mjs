@@ -20,9 +20,10 @@ const COMMITS = new Map([
   ['0.8.0', 'b4a94408'],
   ['0.9.0', 'c064fdfc'],
   ['0.10.0', '7cc2a7fa'],
+  ['0.11.0', 'ab128574'],
 ]);
 export const RELEASES = [...COMMITS.keys()];
-export const NEWEST_RELEASE = RELEASES.at(-1);
+export const PREVIOUS_RELEASE = RELEASES.at(-1);
 
 /** @param {string} name */
 export function commitOf(name) {
@@ -33,9 +34,6 @@ export function commitOf(name) {
 /** @param {string} name */
 export function builtRelease(name) {
   const commit = commitOf(name);
-  if (process.env['NEWEST_RELEASE_ONLY'] && commit !== commitOf(NEWEST_RELEASE)) {
-    throw new Error(`.ci/run does not build ${name}: use its recording, or tag the test ci-long`);
-  }
   return cached(`etcd-node-releases/${commit}`, async (path) => {
     const options = { cwd: path, timeout: 600_000, maxBuffer: 1 << 24 };
     await mkdir(path);
