@@ -9,7 +9,7 @@ import { Type } from '../codec/gen/authpb.ts';
 import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/etcdserverpb.ts';
 import { keyTextOf, rangeOf, type Target } from './kv/pairs.ts';
 import { replaceAtLeader } from './member-replace.ts';
-import { CALL_OPTIONS, oneOf, warnOfUnknown } from './options.ts';
+import { CALL_OPTIONS, checkOptions, oneOf } from './options.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
 import type { CallOptions, Connection } from './transport/connection.ts';
 import { streamOf } from './transport/stream.ts';
@@ -31,9 +31,9 @@ interface Permission {
 type Call = Connection['call'];
 
 function callOn(connection: Connection): Call {
-  return (method, request, options) => {
+  return async (method, request, options) => {
     const known = method === unaryMethods.memberAdd ? [...CALL_OPTIONS, 'isLearner'] : CALL_OPTIONS;
-    warnOfUnknown(method.path.slice(method.path.indexOf('/') + 1), options, known);
+    checkOptions(method.path.slice(method.path.indexOf('/') + 1), options, known);
     return connection.call(method, request, options);
   };
 }
@@ -291,7 +291,7 @@ export class Cluster {
    * the learner has caught up.
    */
   async replace(voterId: string, learnerId: string, options?: CallOptions): Promise<void> {
-    warnOfUnknown('MemberReplace', options, CALL_OPTIONS);
+    checkOptions('MemberReplace', options, CALL_OPTIONS);
     const request = { voterId: idOf(voterId), learnerId: idOf(learnerId) };
     await replaceAtLeader(this.#connection, request, options);
   }
@@ -394,7 +394,7 @@ export class Maintenance {
    * ```
    */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
-    warnOfUnknown('snapshot', options);
+    checkOptions('snapshot', options);
     const chunks = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
     for await (const { blob } of chunks) yield blob;
   }

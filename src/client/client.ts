@@ -2,7 +2,7 @@
 
 import { Auth, Cluster, Maintenance } from './admin.ts';
 import { Namespace } from './namespace.ts';
-import { type CallOptions, type ConnectOptions, warnOfUnknown, wholeNumber } from './options.ts';
+import { type CallOptions, type ConnectOptions, checkOptions, wholeNumber } from './options.ts';
 import { type Rpc, rpcOf } from './raw.ts';
 import { unaryMethods } from './rpc.ts';
 import type { ClientRuntime } from './runtime.ts';
@@ -120,7 +120,7 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
    * @throws `etcdErrors.futureRev` if the revision does not exist yet.
    */
   async compact(revision: number, options?: CallOptions): Promise<void> {
-    warnOfUnknown('compact', options);
+    checkOptions('compact', options);
     await this.#connection.call(
       unaryMethods.compact,
       { revision: wholeNumber('revision', revision), physical: true },
@@ -137,8 +137,8 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
    * Replaces the endpoints with the client URLs that the voting members advertise. A client that
    * has used only TLS endpoints ignores URLs without TLS.
    */
-  syncEndpoints(options?: CallOptions): Promise<void> {
-    warnOfUnknown('syncEndpoints', options);
+  async syncEndpoints(options?: CallOptions): Promise<void> {
+    checkOptions('syncEndpoints', options);
     return syncEndpoints(this.#connection, options);
   }
 

@@ -26,7 +26,7 @@ import {
   putRequest,
   Txn,
 } from './kv/txn.ts';
-import { CALL_OPTIONS, type CallOptions, WAIT_OPTIONS, warnOfUnknown } from './options.ts';
+import { CALL_OPTIONS, type CallOptions, checkOptions, WAIT_OPTIONS } from './options.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 import { historyOf } from './watch/history.ts';
@@ -98,7 +98,7 @@ export class Namespace {
    * ```
    */
   async get(key: Text, options: ReadOptions = {}): Promise<string | null> {
-    warnOfUnknown('get', options, READ_OPTIONS);
+    checkOptions('get', options, READ_OPTIONS);
     return (await this.find(key, options))?.value ?? null;
   }
 
@@ -108,7 +108,7 @@ export class Namespace {
    * @throws `SyntaxError` if the value is not JSON.
    */
   async getJson<T = unknown>(key: Text, options: ReadOptions = {}): Promise<T | null> {
-    warnOfUnknown('getJson', options, READ_OPTIONS);
+    checkOptions('getJson', options, READ_OPTIONS);
     const pair = await this.find(key, options);
     try {
       return pair === null ? null : JSON.parse(pair.value);
@@ -119,14 +119,14 @@ export class Namespace {
 
   /** Returns a key's value with its revisions, version and lease, or null if it does not exist. */
   async find(key: Text, options: ReadOptions = {}): Promise<KeyValue | null> {
-    warnOfUnknown('find', options, READ_OPTIONS);
+    checkOptions('find', options, READ_OPTIONS);
     const [pair] = (await readRange(this.#requester, key, options)).kvs;
     return pair === undefined ? null : pairOf(pair);
   }
 
   /** Reads a range into an object. Use `range` if it may not fit in memory or if order matters. */
   async getAll(target: Target, options: RangeOptions = {}): Promise<Record<string, string>> {
-    warnOfUnknown('getAll', options, RANGE_OPTIONS);
+    checkOptions('getAll', options, RANGE_OPTIONS);
     const found: [string, string][] = [];
     for await (const { key, value } of this.range(target, options)) found.push([key, value]);
     return Object.fromEntries(found);
@@ -134,7 +134,7 @@ export class Namespace {
 
   /** Lists the keys in a range without transferring their values. */
   async keys(target: Target, options: RangeOptions = {}): Promise<string[]> {
-    warnOfUnknown('keys', options, RANGE_OPTIONS);
+    checkOptions('keys', options, RANGE_OPTIONS);
     const found: string[] = [];
     for await (const { key } of this.range(target, { ...options, keysOnly: true })) found.push(key);
     return found;
@@ -142,7 +142,7 @@ export class Namespace {
 
   /** Counts the keys in a range without transferring them. */
   async count(target: Target, options: ReadOptions = {}): Promise<number> {
-    warnOfUnknown('count', options, READ_OPTIONS);
+    checkOptions('count', options, READ_OPTIONS);
     const request = { ...rangeRequest(target, options), countOnly: true };
     return (await this.#requester.call(unaryMethods.range, request, options)).count;
   }
@@ -162,7 +162,7 @@ export class Namespace {
     target: Target,
     options: RangeOptions = {},
   ): AsyncGenerator<KeyValue, void, undefined> {
-    warnOfUnknown('range', options, RANGE_OPTIONS);
+    checkOptions('range', options, RANGE_OPTIONS);
     for await (const { kvs } of pagesOf(this.#requester, target, options)) yield* kvs.map(pairOf);
   }
 
@@ -181,7 +181,7 @@ export class Namespace {
    */
   async put(key: Text, value: Text, options: PutOptions & CallOptions = {}): Promise<Written> {
     const request = putRequest(key, value, options);
-    warnOfUnknown('put', options, PUT_OPTIONS);
+    checkOptions('put', options, PUT_OPTIONS);
     const response = await this.#requester.call(unaryMethods.put, request, options);
     const previous = response.prevKv === null ? null : pairOf(response.prevKv);
     return { revision: revisionOf(response), previous };
@@ -211,7 +211,7 @@ export class Namespace {
    */
   async delete(target: Target, options: DeleteOptions & CallOptions = {}): Promise<Deleted> {
     const request = deleteRequest(target, options);
-    warnOfUnknown('delete', options, DELETE_OPTIONS);
+    checkOptions('delete', options, DELETE_OPTIONS);
     const response = await this.#requester.call(unaryMethods.deleteRange, request, options);
     const { deleted, prevKvs } = response;
     return { revision: revisionOf(response), deleted, previous: prevKvs.map(pairOf) };
@@ -251,11 +251,11 @@ export class Namespace {
    * });
    * ```
    */
-  stm<T>(
+  async stm<T>(
     apply: (stm: Stm) => T | Promise<T>,
     options: Omit<CallOptions, 'repeatable'> = {},
   ): Promise<T> {
-    warnOfUnknown('stm', options, [...WAIT_OPTIONS, 'endpoint']);
+    checkOptions('stm', options, [...WAIT_OPTIONS, 'endpoint']);
     return runStm(this.#requester, apply, options);
   }
 
@@ -275,7 +275,7 @@ export class Namespace {
    * ```
    */
   watch(target: Target, options: WatchOptions = {}): Watcher {
-    warnOfUnknown('watch', options, WATCH_OPTIONS);
+    checkOptions('watch', options, WATCH_OPTIONS);
     return new Watcher(this.#requester, target, options);
   }
 
@@ -288,14 +288,14 @@ export class Namespace {
    * console.log(config.get('config/mode')); // Sends no request.
    * ```
    */
-  mirror(target: Target, options: MirrorOptions = {}): Promise<Mirror> {
-    warnOfUnknown('mirror', options, MIRROR_OPTIONS);
+  async mirror(target: Target, options: MirrorOptions = {}): Promise<Mirror> {
+    checkOptions('mirror', options, MIRROR_OPTIONS);
     return Mirror.open(this.#requester, target, options);
   }
 
   /** Returns the changes to a key that have not been compacted, oldest first. */
-  history(key: Text, options?: CallOptions): Promise<readonly WatchEvent[]> {
-    warnOfUnknown('history', options);
+  async history(key: Text, options?: CallOptions): Promise<readonly WatchEvent[]> {
+    checkOptions('history', options);
     return historyOf(this.#requester, key, options);
   }
 
@@ -311,8 +311,8 @@ export class Namespace {
    * await lease.revoke(); // Deletes the key.
    * ```
    */
-  lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
-    warnOfUnknown('lease', options, LEASE_OPTIONS);
+  async lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
+    checkOptions('lease', options, LEASE_OPTIONS);
     return Lease.grant(this.#requester, ttl, options);
   }
 
@@ -330,14 +330,14 @@ export class Namespace {
    * await client.txn().if(lock.isHeld()).do(op.put('last-backup', 'today')).commit();
    * ```
    */
-  lock(name: Text, options: HoldOptions = {}): Promise<Hold> {
-    warnOfUnknown('lock', options, HOLD_OPTIONS);
+  async lock(name: Text, options: HoldOptions = {}): Promise<Hold> {
+    checkOptions('lock', options, HOLD_OPTIONS);
     return Hold.wait(this.#requester, name, null, options);
   }
 
   /** Acquires the lock without waiting. Returns null if another contender holds it. */
-  tryLock(name: Text, options: HoldOptions = {}): Promise<Hold | null> {
-    warnOfUnknown('tryLock', options, HOLD_OPTIONS);
+  async tryLock(name: Text, options: HoldOptions = {}): Promise<Hold | null> {
+    checkOptions('tryLock', options, HOLD_OPTIONS);
     return Hold.attempt(this.#requester, name, options);
   }
 
@@ -354,13 +354,13 @@ export class Namespace {
    * ```
    */
   async campaign(name: Text, value: Text, options: HoldOptions = {}): Promise<Hold> {
-    warnOfUnknown('campaign', options, HOLD_OPTIONS);
+    checkOptions('campaign', options, HOLD_OPTIONS);
     return Hold.wait(this.#requester, name, bytesOf(value), options);
   }
 
   /** Returns the key and value of an election's leader, or null if there is no leader. */
   async leader(name: Text, options?: CallOptions): Promise<KeyValue | null> {
-    warnOfUnknown('leader', options);
+    checkOptions('leader', options);
     return (await leaderOf(this.#requester, name, options)).leader;
   }
 
@@ -372,7 +372,7 @@ export class Namespace {
     name: Text,
     options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},
   ): AsyncGenerator<KeyValue, void, undefined> {
-    warnOfUnknown('observe', options, WAIT_OPTIONS);
+    checkOptions('observe', options, WAIT_OPTIONS);
     return observe(this.#requester, name, options);
   }
 }

@@ -1,9 +1,8 @@
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import { op, startEtcd } from '../index.ts';
 
-it('the client warns once about each unknown call option, and makes the call anyway', async () => {
+it('the client refuses an unknown call option, and accepts one that is undefined', async () => {
   await using etcd = await startEtcd();
-  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined);
   const { client } = etcd;
   const known = { signal: new AbortController().signal, timeoutMs: 60_000 };
   const lease = await client.lease(600, { ...known, keepAlive: false });
@@ -40,16 +39,17 @@ it('the client warns once about each unknown call option, and makes the call any
     release: (options) => leader.release(options),
     revoke: (options) => lease.revoke(options),
   };
-  expect(warn).not.toHaveBeenCalled();
   for (const [method, call] of Object.entries(calls)) {
-    warn.mockClear();
+    await expect(async () => call({ [`${method}Typo`]: 1 })).rejects.toThrow(
+      `${method}() has no option ${method}Typo, only signal, timeoutMs`,
+    );
     await call({ ...known, unset: undefined });
-    for (let i = 0; i < 2; i++) await call({ [`${method}Typo`]: 1 });
-    expect(warn.mock.calls).toEqual([
-      [
-        expect.stringContaining(`${method}() has no option ${method}Typo, only signal, timeoutMs`),
-        { code: 'ETCD_NODE_UNKNOWN_OPTION' },
-      ],
-    ]);
   }
+});
+
+it('client.rpc refuses an unknown field, and does not make the call', async () => {
+  await using etcd = await startEtcd({ seed: { a: '1' } });
+  const request = { key: 'a', prefix: true };
+  await expect(etcd.client.rpc.deleteRange(request)).rejects.toThrow(/must be one of.*'prefix'/);
+  expect(await etcd.dump()).toEqual({ a: '1' });
 });

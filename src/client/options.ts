@@ -40,7 +40,7 @@ export interface ConnectOptions {
   readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;
 }
 
-/** Options of a single request. An unknown option causes a process warning. */
+/** Options of a single request. An unknown option causes a `TypeError`. */
 export interface CallOptions {
   /** Cancels the call, which rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;
@@ -62,27 +62,18 @@ export const WAIT_OPTIONS = ['signal', 'timeoutMs'];
 export const CALL_OPTIONS = [...WAIT_OPTIONS, 'endpoint', 'repeatable'];
 /** Options that the client's own modules pass to its public methods. */
 const INTERNAL_OPTIONS = ['isBackground', 'onUnanswered'];
-/**
- * The maximum number of unknown options to warn about. A data object passed as options by mistake
- * can have any number of keys.
- */
-const WARNINGS_MAX = 100;
-const warned = new Set<string>();
 
-/** Warns once per unknown option. It does not throw, because callers may pass extra properties. */
-export function warnOfUnknown(
+/** Throws on an unknown option, because the call would otherwise succeed with another meaning. */
+export function checkOptions(
   method: string,
   options: object | undefined,
   known: readonly string[] = CALL_OPTIONS,
 ): void {
   if (typeof options !== 'object' || options === null) return;
   for (const name of Object.keys(options)) {
-    if (known.includes(name) || INTERNAL_OPTIONS.includes(name) || warned.has(name)) continue;
-    if (Reflect.get(options, name) === undefined || warned.size >= WARNINGS_MAX) continue;
-    warned.add(name);
-    process.emitWarning(`${method}() has no option ${name}, only ${known.join(', ')}`, {
-      code: 'ETCD_NODE_UNKNOWN_OPTION',
-    });
+    if (known.includes(name) || INTERNAL_OPTIONS.includes(name)) continue;
+    if (Reflect.get(options, name) === undefined) continue;
+    throw new TypeError(`${method}() has no option ${name}, only ${known.join(', ')}`);
   }
 }
 

@@ -6,7 +6,7 @@ import { decodePermission, decodeUserAddOptions } from '../codec/gen/authpb.ts';
 import * as pb from '../codec/gen/etcdserverpb.ts';
 import { decodeLeaderKey } from '../codec/gen/v3electionpb.ts';
 import { decode, type Reader } from '../codec/wire.ts';
-import { type CallOptions, oneOf, warnOfUnknown } from './options.ts';
+import { type CallOptions, checkOptions, oneOf } from './options.ts';
 import type { Streamer } from './requester.ts';
 import { type Method, type PartialRequest, streamMethods, unaryMethods } from './rpc.ts';
 import { type Requests, streamOf } from './transport/stream.ts';
@@ -30,7 +30,8 @@ type Stream<M> =
  *
  * A unary method takes a request and `CallOptions`, and returns a promise. The streaming methods
  * (`watch`, `leaseKeepAlives`, `rangeStream`, `snapshot` and `observe`) take an iterable of
- * requests, and return an async generator. A field of the wrong type causes a `TypeError`.
+ * requests, and return an async generator. A field that is unknown, or has the wrong type, causes a
+ * `TypeError`.
  *
  * @example
  * ```ts
@@ -48,7 +49,7 @@ export function rpcOf(connection: Streamer): Rpc {
   const calls = Object.entries<Method<object, unknown>>(unaryMethods).map(([name, method]) => [
     name,
     async (request = {}, options?: CallOptions) => {
-      warnOfUnknown(`rpc.${name}`, options);
+      checkOptions(`rpc.${name}`, options);
       return connection.call(method, checkedMessage(name, request, method.defaults()), options);
     },
   ]);
@@ -58,7 +59,7 @@ export function rpcOf(connection: Streamer): Rpc {
     return [
       name,
       (requests: Requests<object>, options?: CallOptions) => {
-        warnOfUnknown(`rpc.${name}`, options);
+        checkOptions(`rpc.${name}`, options);
         return streamOf(connection, { ...method, encode }, requests, options);
       },
     ];
@@ -105,9 +106,6 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
   const message: Record<string, unknown> = { ...defaults };
   for (const [name, value] of Object.entries(given)) {
     if (value === undefined || value === null) continue;
-    // Skip unknown fields, so that a response can be reused as a request. A name that differs from
-    // a known field only in case or underscores is rejected below.
-    if (!Object.hasOwn(message, name) && !isMisspelt(name, message)) continue;
     const fallback = oneOf(`a field of rpc.${path}`, name, message);
     const at = `${path}.${name}`;
     const cases = UNIONS[name];
@@ -120,11 +118,6 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
     } else message[name] = checkedValue(at, value, fallback ?? NESTED[name]);
   }
   return message;
-}
-
-function isMisspelt(name: string, message: object): boolean {
-  const plain = name.replaceAll('_', '').toLowerCase();
-  return Object.keys(message).some((field) => field.toLowerCase() === plain);
 }
 
 function checkedValue(path: string, value: unknown, shape: unknown): unknown {

@@ -195,7 +195,7 @@ it.each<[string, Use, object, object?, unknown?]>([
     {},
     {},
   ],
-  ['LeaseRevoke', ({ rpc }) => rpc.leaseRevoke({ id: 7, ttl: 9 } as never), { id: 7n }, {}, {}],
+  ['LeaseRevoke', ({ rpc }) => rpc.leaseRevoke({ id: 7 } as never), { id: 7n }, {}, {}],
   [
     'Put',
     ({ rpc }) => rpc.put({ key: '\xff', value: undefined, lease: null } as never),

@@ -214,11 +214,9 @@ it.each<[string, (client: EtcdClient) => unknown]>([
   await expect(async () => call(client)).rejects.toThrow(message);
 });
 
-it('the client accepts a response object as a request, and negative limits, revisions and versions', async () => {
+it('the client accepts negative limits, revisions and versions', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });
   const { client } = etcd;
-  await client.rpc.leaseRevoke(await client.rpc.leaseGrant({ ttl: 60 }));
-  expect((await client.rpc.leaseLeases({})).leases).toEqual([]);
   expect(await client.keys(ALL, { limit: -1, revision: -1 })).toEqual(['a']);
   expect((await client.txn().if(key('b').version('>', -1)).commit()).succeeded).toBe(true);
 });

@@ -17,7 +17,7 @@ import {
 import type { Text } from '../kv/pairs.ts';
 import { rangeRequest } from '../kv/range.ts';
 import { type Condition, key as keyIs, pinned, rangeOperation, Txn } from '../kv/txn.ts';
-import { type CallOptions, checkTimeout, warnOfUnknown } from '../options.ts';
+import { type CallOptions, checkOptions, checkTimeout } from '../options.ts';
 import type { Requester, SubscribeOptions } from '../requester.ts';
 import { NEVER } from '../waits.ts';
 import { queuePrefix } from './election.ts';
@@ -157,13 +157,13 @@ export class Hold implements AsyncDisposable {
    * @throws `LeaseEndedError` if leadership was lost.
    */
   async proclaim(value: Text, options?: CallOptions): Promise<void> {
-    warnOfUnknown('proclaim', options);
+    checkOptions('proclaim', options);
     if (!(await this.#entry.write(value, options))) throw this.#lost();
   }
 
   /** Releases the lock or leadership. `signal` aborts before the next contender can acquire it. */
   async release(options?: CallOptions): Promise<void> {
-    warnOfUnknown('release', options);
+    checkOptions('release', options);
     this.#entry.announceRelease();
     await (this.#isOwnLease ? this.#lease.revoke(options) : this.#entry.release(options));
   }

@@ -13,7 +13,7 @@ import {
   type RequestOp,
   type ResponseOp,
 } from '../../codec/gen/etcdserverpb.ts';
-import { CALL_OPTIONS, type CallOptions, integer, oneOf, warnOfUnknown } from '../options.ts';
+import { CALL_OPTIONS, type CallOptions, checkOptions, integer, oneOf } from '../options.ts';
 import type { Requester } from '../requester.ts';
 import { unaryMethods } from '../rpc.ts';
 import { bytesOf, type KeyValue, keyOf, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
@@ -101,13 +101,13 @@ export const op = {
   /** Reads a range in one response. A number as `selection` is short for `{ limit }`. */
   range(target: Target, selection: number | Selection = {}): Operation<readonly KeyValue[]> {
     const options = typeof selection === 'object' ? selection : { limit: selection };
-    warnOfUnknown('op.range', options, RANGE_OPTIONS);
+    checkOptions('op.range', options, RANGE_OPTIONS);
     return rangeOperation(rangeRequest(target, options));
   },
   /** Writes a key. With the `previous` option, the result is the replaced pair, if any. */
   put(key: Text, value: Text, options: PutOptions = {}): Operation<KeyValue | null> {
     const request = putRequest(key, value, options);
-    warnOfUnknown('op.put', options, PUT_OPTIONS);
+    checkOptions('op.put', options, PUT_OPTIONS);
     return {
       request: { request: { case: 'requestPut', value: request } },
       read: (response) => {
@@ -248,7 +248,7 @@ export class Txn<
    * @throws `etcdErrors.tooManyOps` if it exceeds the server's `--max-txn-ops`.
    */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
-    warnOfUnknown('commit', options);
+    checkOptions('commit', options);
     const { conditions, done, otherwise } = this.#parts;
     const compare = conditions.map(compareOf);
     const request = { compare, success: requestsOf(done), failure: requestsOf(otherwise) };
