@@ -173,6 +173,22 @@ it.each(PORTS)('the %s port refuses a caller without a certificate of its own CA
   }
 });
 
+it.each(PORTS)('the %s port refuses a page of another site on every route', async (port) => {
+  const headers = { origin: 'https://other.test' };
+  for (const [line, , body] of ROWS)
+    expect(await statusOf(port, line, { body, headers }), line).toBe(403);
+});
+
+it('the proxy refuses such a page over HTTP/2 too', async () => {
+  const session = connectH2(proxy.url, { secureContext: AGENTS.client.options.secureContext });
+  onTestFinished(() => session.destroy());
+  const statusFor = async (site: string) => {
+    const stream = session.request({ ':path': '/health', 'sec-fetch-site': site }).resume();
+    return (await once(stream, 'response'))[0][':status'];
+  };
+  expect([await statusFor('cross-site'), await statusFor('none')]).toEqual([403, 200]);
+});
+
 describe('the peer port', () => {
   it("looks for a learner to promote only with root's token", async () => {
     const promote = async (name: string) => {

@@ -21,7 +21,7 @@ import { ConnectionLimit, clientConnectionsMax } from '../../server/front/connec
 import { listen, servedBy } from '../../server/front/listener.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
-import { monitoring, type Page } from './monitoring.ts';
+import { type Monitor, monitoring } from './monitoring.ts';
 import { listProxies, stayRegistered } from './registry.ts';
 import { listenerTls, upstreamTls } from './security.ts';
 import { Services } from './services.ts';
@@ -113,7 +113,7 @@ interface ProxyHandlers {
   readonly boundary: Boundary;
   readonly services: Services;
   readonly responses: ResponseMemory;
-  readonly page: (target: string) => Promise<Page>;
+  readonly page: Monitor;
 }
 
 async function serve(call: Call, served: ProxyHandlers): Promise<RunningProxy> {
@@ -140,7 +140,7 @@ async function serve(call: Call, served: ProxyHandlers): Promise<RunningProxy> {
 
   const http = createServer((request, response) => {
     const respond = async (): Promise<void> => {
-      const { status, type, body } = await page(request.url ?? '');
+      const { status, type, body } = await page(request, 'encrypted' in request.socket);
       response.writeHead(status, { 'content-type': type }).end(body);
     };
     boundary.call('http', respond, () => response.destroy());
@@ -189,9 +189,12 @@ function http2Options(
     },
     onPlain: (exchange) =>
       void boundary.run('http', async () => {
-        const { status, type, body } = await page(exchange.head.path);
+        const { method, path: url, fields } = exchange.head;
+        const headers = Object.fromEntries(fields.map(({ name, value }) => [name, value]));
+        // Browsers use HTTP/2 only over TLS.
+        const { status, type, body } = await page({ method, url, headers }, true);
         exchange.respond(status, [['content-type', type]]);
-        if (exchange.head.method !== 'HEAD') exchange.send(Buffer.from(body));
+        if (method !== 'HEAD') exchange.send(Buffer.from(body));
         exchange.finish();
       }),
     onClose,

@@ -6,6 +6,7 @@ import { text } from 'node:stream/consumers';
 import type { TlsOptions } from '../../client/runtime.ts';
 import { Families } from '../../metrics/instruments.ts';
 import { CONTENT_TYPE, renderFamilies } from '../../metrics/prom-registry.ts';
+import { type PageRequest, pageRefusal, pageRulesOf } from '../../server/http/web-pages.ts';
 import { verifyingAgent } from '../../tls/dial.ts';
 import { Batcher } from './batcher.ts';
 import type { Services } from './services.ts';
@@ -17,18 +18,26 @@ export interface Page {
   readonly body: string;
 }
 
+export type Monitor = (request: PageRequest, isSecure: boolean) => Promise<Page>;
+
+const PAGE_REFUSED =
+  'web pages of other sites are refused, and a browser needs TLS, an IP address or localhost\n';
 const TEXT = 'text/plain; charset=utf-8';
 const SCRAPE_TIMEOUT_MS = 5000;
 
-/** Returns a handler that maps a URL path to a health or metrics response, and never rejects. */
+/** Returns a handler that maps a request to a health or metrics response, and never rejects. */
 export function monitoring(
   upstream: Upstream,
   services: Services,
   tls: TlsOptions | undefined,
-): (target: string) => Promise<Page> {
+): Monitor {
   const batcher = new Batcher<Page>();
-  return async (target) => {
-    switch (target.split('?')[0]) {
+  const rules = pageRulesOf({});
+  return async (request, isSecure) => {
+    if (pageRefusal(rules, request, isSecure) !== null) {
+      return { status: 403, type: TEXT, body: PAGE_REFUSED };
+    }
+    switch (request.url?.split('?')[0]) {
       case '/health':
       case '/proxy/health':
         return batcher.run('health', () => health(upstream));

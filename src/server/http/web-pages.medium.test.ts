@@ -2,7 +2,9 @@
 import { type IncomingMessage, request } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { freeUrl } from '../../../test/support/member-flags.ts';
+import { startProxy } from '../../../test/support/proxies.ts';
 import { testServer } from '../../../test/support/test-server.ts';
+import type { RunningProxy } from '../../cli/proxy/addresses.ts';
 import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
 import { pageRefusal, pageRulesOf } from './web-pages.ts';
 
@@ -43,17 +45,23 @@ describe('a member without options', () => {
   let etcd: Etcd;
   let url: string;
   let metrics: string;
+  let proxy: RunningProxy;
   beforeAll(async () => {
     metrics = await freeUrl();
     etcd = await startEtcd({ enableV2: true, listenMetricsUrls: [metrics] });
     url = `${etcd.clientUrls[0]}`;
     await etcd.client.put('key', 'secret');
+    proxy = await startProxy('grpc-proxy', `--endpoints=${url}`);
   });
-  afterAll(() => etcd.close());
+  afterAll(async () => {
+    await proxy[Symbol.asyncDispose]();
+    await etcd.close();
+  });
 
   const readable = () => [
     ...['v2/keys', 'metrics', 'debug/vars', 'version', 'health'].map((path) => `${url}/${path}`),
     `${metrics}/metrics`,
+    `${proxy.url}/metrics`,
     `${etcd.peerUrls[0]}/members`,
   ];
 

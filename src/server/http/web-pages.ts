@@ -30,7 +30,7 @@ type PageSettings = Pick<
   Settings,
   'cors' | 'hostWhitelist' | 'advertiseClientUrls' | 'extGatewayCertAuth'
 >;
-type Request = Pick<HttpRequest, 'method' | 'url' | 'headers'>;
+export type PageRequest = Pick<HttpRequest, 'method' | 'url' | 'headers'>;
 
 export function pageRulesOf(config: Partial<PageSettings>): PageRules {
   const { cors = [], hostWhitelist = [], advertiseClientUrls = [] } = config;
@@ -44,7 +44,11 @@ export function pageRulesOf(config: Partial<PageSettings>): PageRules {
 }
 
 /** Returns the reason to refuse a request, or `null`. */
-export function pageRefusal(rules: PageRules, request: Request, isSecure: boolean): string | null {
+export function pageRefusal(
+  rules: PageRules,
+  request: PageRequest,
+  isSecure: boolean,
+): string | null {
   if (request.headers.origin === undefined && !hasBrowserHeaders(request.headers)) return null;
   return rules.hasCertAuth && isSecure
     ? certAuthRefusal(rules, request)
@@ -71,7 +75,7 @@ function hasBrowserHeaders(headers: IncomingHttpHeaders): boolean {
   return headers['sec-fetch-mode'] === undefined && !headers['accept-encoding']?.includes('br');
 }
 
-function ordinaryRefusal(rules: PageRules, request: Request, isSecure: boolean): string | null {
+function ordinaryRefusal(rules: PageRules, request: PageRequest, isSecure: boolean): string | null {
   const { headers } = request;
   const { origin, host = '' } = headers;
   if (allowedOrigin(rules, origin) !== null) return null;
@@ -116,7 +120,7 @@ const CERT_HOST_REFUSED =
   'with --ext-gateway-cert-auth, a browser must use an IP address, localhost, or a name in ' +
   '--advertise-client-urls or --host-whitelist, to protect against DNS rebinding';
 
-function certAuthRefusal({ hostNames }: PageRules, request: Request): string | null {
+function certAuthRefusal({ hostNames }: PageRules, request: PageRequest): string | null {
   const { url, headers } = request;
   const { origin, host = '' } = headers;
   if (origin === undefined && headers['sec-fetch-site'] === undefined) return null;
@@ -141,7 +145,7 @@ function isFromOtherSite({ 'sec-fetch-site': site }: IncomingHttpHeaders): boole
 }
 
 /** Whether the browser leaves the page for the response, which that page then cannot read. */
-function followsLink({ method, headers }: Request): boolean {
+function followsLink({ method, headers }: PageRequest): boolean {
   return method === 'GET' && headers['sec-fetch-dest'] === 'document';
 }
 
