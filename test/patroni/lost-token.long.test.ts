@@ -9,6 +9,7 @@ import { PATRONI_USER, ROOT_USER, startVoters } from '../support/learner-cluster
 import { LEADS, startPatroni } from '../support/patroni-node.ts';
 import { mustPost, postJson } from '../support/post.ts';
 import type { Server } from '../support/server.ts';
+import { commandOf } from '../support/shipped.ts';
 import { testServer } from '../support/test-server.ts';
 import { until } from '../support/until.ts';
 
@@ -39,7 +40,7 @@ async function startPrimary(hosts: readonly string[], user = PATRONI_USER) {
 }
 
 it("the primary stays when this server replaces Debian's etcd", async () => {
-  const server = await testServer({ flags: ['--bcrypt-cost=4'] });
+  const server = await testServer({ command: commandOf('etcd'), flags: ['--bcrypt-cost=4'] });
   server.spawn([], ['/usr/bin/etcd']);
   await server.ready();
   await mustPost(server, 'auth/user/add', ROOT_USER);
