@@ -21,6 +21,6 @@ function lacks(version: string, in33: string, in40: string, later: string): bool
 export const needsOlderEtcd = (version: string): boolean =>
   lacks(version, '3.3.9', '4.0.8', '4.1.1');
 
-/** Whether this Patroni moves to another member after a 503. */
+/** Whether this Patroni moves to another member after a 503 of the v3 API. */
 export const leavesUnavailableMember = (version: string): boolean =>
   !lacks(version, '3.3.7', '4.0.6', '4.1.0');

@@ -175,6 +175,7 @@ it('a learner that is still joining cuts its 503 short for a Patroni that would 
       expect(await outcomeFor(other), path).toContain('member is joining');
     }
   }
+  expect(await v2(learner, 'keys', { headers: agent('4.1.6') })).toBe('closed');
   const version = (init = {}) => outcomeOf(fetch(`${learner.url}/version`, init));
   expect(await version()).toContain('member is joining');
   expect(await version({ headers })).toContain('"etcdcluster":"3.4.0"');

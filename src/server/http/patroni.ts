@@ -20,10 +20,10 @@ export function versionForPatroni(clusterVersion: string): string {
 /**
  * Makes Patroni repeat its request on another member, and closes the connection.
  *
- * An older Patroni repeats a 503 on the same member until it demotes its primary, and leaves only
- * if the connection fails. But an HTTP proxy turns a connection that closes without a response into
- * a 502, which no Patroni repeats. So the older one gets a 503 that lacks its last chunk, which
- * proxies pass on as a failed connection.
+ * An older Patroni, and any with an `etcd:` section, stays with a member that responds with 503 until
+ * it demotes its primary, and leaves only if the connection fails. But an HTTP proxy turns a
+ * connection that closes without a response into a 502, which no Patroni repeats. So these get a 503
+ * that lacks its last chunk, which proxies pass on as a failed connection.
  */
 export function turnPatroniAway(
   { request, response }: Pick<Exchange, 'request' | 'response'>,
@@ -33,7 +33,7 @@ export function turnPatroniAway(
   const body = `${JSON.stringify({ error, code: Code.UNAVAILABLE, message: error })}\n`;
   const version = patroniVersionOf(request.headers['user-agent']) ?? '';
   const whole = ['Connection', 'close', 'Content-Length', `${body.length}`];
-  const framing = leavesUnavailableMember(version) ? whole : [];
-  response.writeHead(503, ['Content-Type', 'application/json', ...framing]);
+  const leaves = leavesUnavailableMember(version) && !request.url?.startsWith('/v2/');
+  response.writeHead(503, ['Content-Type', 'application/json', ...(leaves ? whole : [])]);
   response.write(body, () => response.destroy());
 }
