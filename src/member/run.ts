@@ -36,7 +36,7 @@ import { orderPolicyOf } from './order-policy.ts';
 import type { MemberPorts, PeerRequester, PeerTransport, SelfJoin } from './ports.ts';
 import { checkPeerUrls, publish, whenPeersKnown } from './publish.ts';
 import { createServices, type MemberServices } from './services.ts';
-import { SplitCheck } from './split-check.ts';
+import { checkForSplit } from './split-check.ts';
 import { type AuthParts, openStorage, type Storage } from './storage.ts';
 import type { Run, RunHooks, StopMode } from './supervisor.ts';
 import { createV2, type V2Parts } from './v2.ts';
@@ -91,8 +91,6 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const dataCheck = config.extSkipDataCheck
     ? null
     : new DataCheck({ ...options, replica, peers: parts.peerClient, metrics: observation.repair });
-  const { joiner } = options;
-  const splitCheck = new SplitCheck({ config, log, replica, peers: parts.peerClient, joiner });
   const requestComparison = (): void => dataCheck?.request();
   const called = options.joiner?.called;
   transport.serve({ ...served.peerApi, v2Store: parts.v2.status, requestComparison, called });
@@ -131,7 +129,6 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     'v2 expiry': parts.v2.expire,
     ...monitors.backgroundTasks,
     'data comparison': () => (options.isDamaged() ? undefined : dataCheck?.tick()),
-    'split check': (nowMs) => splitCheck.tick(nowMs),
     backups: config.extBackupDir === '' ? null : (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
@@ -181,7 +178,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     if (stopped !== null) throw errors.stopped;
     availability.isPublished = true;
     logPublished(options, replica);
-    await splitCheck.begin();
+    await checkForSplit({ ...options, replica, peers: parts.peerClient });
     if (stopped !== null || replica.stopping.aborted) throw errors.stopped;
     if (dataCheck !== null) {
       await dataCheck.caughtUp();

@@ -7,13 +7,19 @@
  * date, and name addresses that belong to an unrelated cluster by now.
  */
 
+import type { Boundary } from '../base/boundary.ts';
+import { type Clock, pause } from '../base/ports.ts';
 import { orAborted } from '../base/signals.ts';
-import { Periodic } from '../cluster/periodic.ts';
 import type { Settings } from '../config/flags.ts';
 import { listedPeerUrls } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerRequests } from '../peer/client.ts';
-import { type ListedCluster, type StopVerdict, verdictOn } from '../replica/data-loss/policy.ts';
+import {
+  type ListedCluster,
+  listsOthers,
+  type StopVerdict,
+  verdictOn,
+} from '../replica/data-loss/policy.ts';
 import type { ReplicaPeers } from '../replica/roles.ts';
 import type { SelfJoin } from './ports.ts';
 
@@ -22,70 +28,63 @@ const INTERVAL_MS = 2000;
 
 interface SplitCheckDeps {
   readonly config: Settings;
+  readonly clock: Clock;
+  readonly boundary: Boundary;
   readonly log: Pick<Log, 'warn'>;
   readonly replica: Pick<ReplicaPeers, 'view' | 'walGuard' | 'stopping'>;
   readonly peers: Pick<PeerRequests, 'members'>;
   readonly joiner: Pick<SelfJoin, 'listedClusters'> | undefined;
 }
 
-export class SplitCheck {
-  readonly #deps: SplitCheckDeps;
-  readonly #periodic = new Periodic({ intervalMs: INTERVAL_MS, run: () => this.#checkAgain() });
-  #hasBegun = false;
-  #isSuspected = false;
+/** Stops the member if a listed peer runs another cluster. Call it before serving clients. */
+export async function checkForSplit(deps: SplitCheckDeps): Promise<void> {
+  const { config, boundary, log, replica } = deps;
+  if (config.extSkipDataCheck || !listsOthers(config) || !hasAlwaysBeenAlone(deps)) return;
+  const verdict = await verdictNow(deps);
+  if (verdict !== null) return replica.walGuard.stop(verdict);
+  boundary.run('split check', () => keepChecking(deps));
+  if (listedPeerUrls(config).length === 0) return;
+  log.warn('this member is a cluster of its own, although --initial-cluster lists others', {
+    'initial-cluster': config.initialCluster,
+    advice:
+      'that setting has no effect once a member has data. To form one cluster, keep the data of ' +
+      'one member, and add the others with empty data directories (--ext-join, or etcdctl member add)',
+  });
+}
 
-  constructor(deps: SplitCheckDeps) {
-    this.#deps = deps;
+/**
+ * Goes on checking, because the listed peers may have been unreachable. A peer that is seen only
+ * once may be starting, and about to stop for the same reason.
+ */
+async function keepChecking(deps: SplitCheckDeps): Promise<void> {
+  const { clock, replica } = deps;
+  let isSuspected = false;
+  for (;;) {
+    await pause(clock, INTERVAL_MS, replica.stopping);
+    if (replica.stopping.aborted || !hasAlwaysBeenAlone(deps)) return;
+    const verdict = await verdictNow(deps);
+    if (verdict !== null && isSuspected) return replica.walGuard.stop(verdict);
+    isSuspected = verdict !== null;
   }
+}
 
-  /** Stops the member if a listed peer runs another cluster. Call it before serving clients. */
-  async begin(): Promise<void> {
-    const { config, log, replica } = this.#deps;
-    const verdict = await this.#verdict();
-    if (verdict !== null) return replica.walGuard.stop(verdict);
-    this.#hasBegun = true;
-    if (!this.#hasAlwaysBeenAlone || listedPeerUrls(config).length === 0) return;
-    log.warn('this member is a cluster of its own, although --initial-cluster lists others', {
-      'initial-cluster': config.initialCluster,
-      advice:
-        'that setting has no effect once a member has data. To form one cluster, keep the data of ' +
-        'one member, and add the others with empty data directories (--ext-join, or etcdctl member add)',
-    });
-  }
+function hasAlwaysBeenAlone({ replica }: SplitCheckDeps): boolean {
+  const { members } = replica.view();
+  return members.list().length === 1 && [...members.removed()].length === 0;
+}
 
-  /** Keeps checking, because the listed peers may have been unreachable. */
-  tick(nowMs: number): Promise<void> | undefined {
-    return this.#hasBegun ? this.#periodic.tick(nowMs) : undefined;
-  }
+async function verdictNow(deps: SplitCheckDeps): Promise<StopVerdict | null> {
+  const clusters = await orAborted(listedClusters(deps), deps.replica.stopping).catch(() => []);
+  const verdict = verdictOn.listedClusters(deps.config, clusters);
+  return verdict.action === 'stop' && hasAlwaysBeenAlone(deps) ? verdict : null;
+}
 
-  /** A peer that is seen only once may be starting, and about to stop for the same reason. */
-  async #checkAgain(): Promise<void> {
-    const verdict = await this.#verdict();
-    if (verdict !== null && this.#isSuspected) return this.#deps.replica.walGuard.stop(verdict);
-    this.#isSuspected = verdict !== null;
-  }
-
-  get #hasAlwaysBeenAlone(): boolean {
-    const { members } = this.#deps.replica.view();
-    return members.list().length === 1 && [...members.removed()].length === 0;
-  }
-
-  async #verdict(): Promise<StopVerdict | null> {
-    const { config, replica } = this.#deps;
-    if (config.extSkipDataCheck || !this.#hasAlwaysBeenAlone) return null;
-    const clusters = await orAborted(this.#listedClusters(), replica.stopping).catch(() => []);
-    const verdict = verdictOn.listedClusters(config, clusters);
-    return verdict.action === 'stop' && this.#hasAlwaysBeenAlone ? verdict : null;
-  }
-
-  async #listedClusters(): Promise<readonly ListedCluster[]> {
-    const { config, peers, joiner } = this.#deps;
-    const listAt = (url: string): Promise<readonly ListedCluster[]> =>
-      peers.members(url, TIMEOUT_MS).then(
-        ({ members }) => [{ url, members }],
-        () => [],
-      );
-    const lists = [...listedPeerUrls(config).map(listAt), joiner?.listedClusters(TIMEOUT_MS) ?? []];
-    return (await Promise.all(lists)).flat();
-  }
+async function listedClusters({ config, peers, joiner }: SplitCheckDeps) {
+  const listAt = (url: string): Promise<readonly ListedCluster[]> =>
+    peers.members(url, TIMEOUT_MS).then(
+      ({ members }) => [{ url, members }],
+      () => [],
+    );
+  const lists = [...listedPeerUrls(config).map(listAt), joiner?.listedClusters(TIMEOUT_MS) ?? []];
+  return (await Promise.all(lists)).flat();
 }
