@@ -70,3 +70,8 @@ export interface Passwords {
   /** Fails queued and later hashing with the `stopped` error. Running hashes still finish. */
   close(): Promise<void>;
 }
+
+/** bcrypt repeats a password to fill 72 bytes, so one of NUL bytes equals the empty password. */
+export function isEmptyPassword(password: string): boolean {
+  return [...password.slice(0, 72)].every((character) => character === '\0');
+}

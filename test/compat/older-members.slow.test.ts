@@ -71,7 +71,13 @@ it('after a migration from etcd 3.4, an empty password admits nobody in any spel
   await mustPost(member, 'auth/user/add', { name: 'open' });
   await enableAuth(member);
   expect(await admitted()).toBe(3);
-  member.spawn();
+  member.spawn(['--enable-v2']);
+  await member.ready();
+  const statusFor = async (user: string) => {
+    const headers = { authorization: `Basic ${btoa(user)}` };
+    return (await fetch(`${member.url}/v2/members`, { headers })).status;
+  };
+  expect([await statusFor('open:'), await statusFor('app:app')]).toEqual([401, 200]);
   expect(await admitted()).toBe(0);
   expect(member.log).toMatch(/password is empty.*"user-name":"open"/);
   member.spawn(['--ext-behave-as=3.7']);

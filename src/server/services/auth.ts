@@ -8,7 +8,7 @@
  */
 
 import { isPermissionRange } from '../../auth/permissions.ts';
-import type { Passwords, TokenProvider } from '../../auth/token-provider.ts';
+import { isEmptyPassword, type Passwords, type TokenProvider } from '../../auth/token-provider.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { isBefore } from '../../base/version.ts';
 import type { ClusterVersion } from '../../cluster/cluster-version.ts';
@@ -32,11 +32,6 @@ function logAuthFailure(log: Log, user: string, error: unknown): void {
   // A cancelled call is not a failed login, because its password was never checked.
   if (error === errors.contextCanceled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
-}
-
-/** bcrypt repeats a password to fill 72 bytes, so one of NUL bytes equals the empty password. */
-function isEmpty(password: string): boolean {
-  return [...password.slice(0, 72)].every((character) => character === '\0');
 }
 
 type AuthKind = Exclude<Extract<keyof Outcomes, `auth${string}`>, 'authenticate'>;
@@ -97,7 +92,7 @@ export function createAuth(
       throw errors.authFailed;
     }
     // A newer member may have given a user the empty password on members of etcd 3.4.
-    if (refusesEmptyPasswords && isEmpty(password)) {
+    if (refusesEmptyPasswords && isEmptyPassword(password)) {
       log.warn('refused a user whose password is empty; set a password', { 'user-name': name });
       throw errors.authFailed;
     }

@@ -3,6 +3,7 @@
  * applies as it does over gRPC. A change also needs the v2 root role while v2 auth is enabled.
  */
 
+import { isEmptyPassword } from '../../auth/token-provider.ts';
 import { assert, must } from '../../base/assert.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { contiguous } from '../../base/message.ts';
@@ -163,6 +164,7 @@ async function userOf({ replica, passwords }: Context, call: Call): Promise<stri
   const given = basicCredentials(call);
   if (given === null) return call.client.commonName;
   if (!replica.view().auth.enabled) return '';
+  if (isEmptyPassword(given.password)) return '';
   const storedHash = (): string =>
     Buffer.from(replica.view().auth.user(given.name)?.password ?? '').toString();
   const hash = storedHash();
