@@ -144,7 +144,9 @@ export function firstUsers(prng: Prng): readonly Operation[] {
 export function randomLogin(prng: Prng, world: AuthWorld): Operation {
   const name = prng.pick([...USERS, ...USERS, ROOT, 'nobody', '']);
   const known = world.passwords.get(name);
-  const password = prng.chance(85) && typeof known === 'string' ? known : prng.pick(PASSWORDS);
+  const chosen = prng.chance(85) && typeof known === 'string' ? known : prng.pick(PASSWORDS);
+  // Only etcd admits a user whose password is empty (A70 in docs/reference/compat.md).
+  const password = chosen === '' && known === '' ? 'p' : chosen;
   return { method: 'Auth/Authenticate', request: { name, password } };
 }
 

@@ -54,7 +54,9 @@ async function outcomeOf(program: Program): Promise<Outcome> {
   const { code } = await program.stop('SIGKILL');
   await program.close();
   if (code === null && failure !== undefined) throw failure;
-  const lines = (program.log + program.output).split('\n');
+  // The default of --cors differs (A63 in docs/reference/compat.md).
+  const text = (program.log + program.output).replace(/"cors": ?\[\]/g, '"cors":["*"]');
+  const lines = text.split('\n');
   return { exitCode: code, lines: comparable(lines, code === null) };
 }
 

@@ -350,7 +350,7 @@ function plain({ code, stdout, stderr }: Outcome): Outcome {
   const isOurs = (line: string) =>
     line.startsWith('Hint: ') ||
     /^ +--.*(convert to Go etcd's format|With --to-etcd|Do not check the integrity)/.test(line) ||
-    /^ +(--revision|--skip-v2|verify|salvage|check-conf) /.test(line);
+    /^ +(--revision|--skip-v2|--skip-wal|--source-wal-dir|verify|salvage|check-conf) /.test(line);
   const isBolts = (line: string) => /\tbbolt\t|Trimming/.test(line);
   const lines = stderr.split('\n').filter((line) => !isBolts(line) && !isOurs(line));
   const output = stdout.split('\n').filter((line) => !isOurs(line));
