@@ -382,6 +382,8 @@ const FORCED_CLUSTERS: Aim = {
       survivor.forcesNewCluster = true;
       cluster.downtimes.set(survivor, 100);
       for (const machine of machines) machine.losePower();
+      // The survivor of an earlier recovery would take the setting for a forgotten one.
+      void survivor.disk.lose('data/member/forced');
       for (let crashes = random.below(2); crashes > 0; crashes--) {
         const crash = { ms: 100, onEffect: () => {} };
         cluster.faultsOf(survivor).interrupt(10 + random.below(15), 'power loss', crash);
