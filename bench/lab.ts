@@ -37,7 +37,7 @@ export const LAB: Row = {
     if (build === null) throw new Error('etcd has no lab');
     const dir = mkdtempSync(join(tmpdir(), 'etcd-bench-lab-'));
     const program = join(build.dist, 'etcd.js');
-    const lab = launch([build.node, program, 'lab', 'patroni', '--dir', dir, '--spread-ports']);
+    const lab = launch([build.node, program, 'lab', 'patroni', '--dir', dir]);
     try {
       const startMs = await elapsedMs(() => lab.saw('Commands'));
       const pids = [lab.pid, ...(await backendsOf(dir))];

@@ -3,7 +3,7 @@ lab:
   nodes: 2
   config: patroni.yml
 steps:
-  - isolate leader
+  - partition leader
   - until new-leader
   - heal
 expect:

@@ -14,7 +14,6 @@ import { serveParent, WORKER_WORD } from './check/sandboxed/sandbox-worker.ts';
 import { list } from './cluster/nodes.ts';
 import { DEFAULT_DIR, folderOf } from './cluster/setup.ts';
 import { LAB_FLAGS, optionsOf } from './config/options.ts';
-import { synonymsOf } from './faults/names.ts';
 import { Console, VERBS } from './prompt/console.ts';
 import {
   ask,
@@ -28,18 +27,10 @@ import {
 import { runCommand } from './scenario/command.ts';
 import { openLab } from './session.ts';
 
-/** Only these commands may be abbreviated, so that new ones make no abbreviation ambiguous. */
-const SHORTENED =
-  /^(list|switchover|fail\w+|kill|start|cut|lose-quorum|latency|fill-quota|heal|stop)$/;
-
-/** Returns the subcommands for one of the prompt's commands: one for each of its synonyms. */
-function commandsFor(verb: (typeof VERBS)[number]): Command[] {
-  return synonymsOf(nameOf(verb)).map((name, i) => ({
-    use: verb.use.replace(/\S+/, name),
-    short: i === 0 ? verb.short : `Another name for ${nameOf(verb)}`,
-    needsFullName: !SHORTENED.test(name),
-    run: (call) => ask(name, call),
-  }));
+/** Returns the subcommand for one of the prompt's commands. */
+function commandFor(verb: (typeof VERBS)[number]): Command {
+  const { use, short } = verb;
+  return { use, short, needsFullName: true, run: (call) => ask(nameOf(verb), call) };
 }
 
 const patroni: Command = {
@@ -58,7 +49,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
       isDirectory: true,
     },
   ],
-  commands: [...VERBS.flatMap(commandsFor), runCommand, checkCommand],
+  commands: [...VERBS.map(commandFor), runCommand, checkCommand],
   run: (call) => untilSignal((signal) => runLab(call, signal)),
 };
 

@@ -1,9 +1,7 @@
 /** Runs a program in the foreground, with this process's terminal and signals. */
 
 import type { ChildProcess } from 'node:child_process';
-import { statSync } from 'node:fs';
 import { constants } from 'node:os';
-import { delimiter, join } from 'node:path';
 // Unlike Node's spawn, cross-spawn starts .cmd and .bat programs such as npm on Windows.
 import spawn from 'cross-spawn';
 import { stdio } from './stdio.ts';
@@ -34,7 +32,7 @@ export function runChild(
       resolve(code ?? SIGNALED + (signal === null ? 0 : constants.signals[signal]));
     });
   }).catch((error: NodeJS.ErrnoException) => {
-    const isMissing = isProgramMissing(program, error, env);
+    const isMissing = isProgramMissing(program, error);
     const cause = isMissing ? 'command not found' : (CAUSES[error.code ?? ''] ?? error.message);
     stdio.err(`${program}: ${cause}\n`);
     return isMissing ? NOT_FOUND : NOT_EXECUTABLE;
@@ -42,25 +40,12 @@ export function runChild(
 }
 
 /**
- * Whether `program` failed to start because it does not exist. Besides ENOENT, a missing program
- * can cause EACCES if PATH has an unreadable directory, or ENOTDIR if PATH's last entry is a file.
+ * Whether `program` failed to start because no executable has its name. A search of PATH can also
+ * fail with EACCES if PATH has an unreadable directory, or ENOTDIR if PATH's last entry is a file.
  */
-export function isProgramMissing(
-  program: string,
-  { code }: NodeJS.ErrnoException,
-  env = process.env,
-): boolean {
-  if (code === 'ENOENT') return true;
-  if (program.includes('/') || (code !== 'EACCES' && code !== 'ENOTDIR')) return false;
-  return !(env['PATH'] ?? '').split(delimiter).some((entry) => isFile(join(entry, program)));
-}
-
-function isFile(path: string): boolean {
-  try {
-    return statSync(path).isFile();
-  } catch {
-    return false;
-  }
+export function isProgramMissing(program: string, { code }: NodeJS.ErrnoException): boolean {
+  const isSearched = !program.includes('/');
+  return code === 'ENOENT' || (isSearched && (code === 'EACCES' || code === 'ENOTDIR'));
 }
 
 /**

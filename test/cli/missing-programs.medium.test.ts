@@ -47,7 +47,8 @@ describe.runIf(canRun && process.platform !== 'win32').each(['unreadable', 'file
 
     it.each([
       ['missing', 127, 'command not found'],
-      ['file', 126, 'permission denied'],
+      ['file', 127, 'command not found'],
+      [join(directory, 'file'), 126, 'permission denied'],
     ])(
       'etcd-node run gives a shell\'s error and exit code if it cannot execute the program "%s"',
       async (name, code, cause) => {

@@ -1,6 +1,5 @@
 // One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
 
-import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -64,10 +63,11 @@ it.each([
   },
 );
 
+const UNCONFINED = ['--allow-commands', '--sandbox=false', '--postgres-bin', '/absent'];
+
 it('check --allow-commands lists the configured shell commands and warns before it runs them', async () => {
   const parameters = { archive_mode: 'on', archive_command: 'cp %p /archive/%f' };
-  const flags = ['--allow-commands', '--postgres-bin', '/absent'];
-  const run = startCheck(patroniFile({}, { postgresql: { parameters } }), flags);
+  const run = startCheck(patroniFile({}, { postgresql: { parameters } }), UNCONFINED);
   await run.expectExit(2);
   expect(run.program.output).toMatch(/overwrite your real WAL archive.*\n- .*: cp %p .*\nChecking/);
 });
@@ -84,14 +84,13 @@ function withArchive(name: string, target = '/%f') {
 const SEGMENT = '000000010000000000000001';
 
 it.each([
-  [SEGMENT, '/%f', [], /another cluster's WAL/],
-  [`${SEGMENT}.gz`, '', ['--sandbox=false'], /another cluster's WAL/],
-  ['README', '/%f', [], /deprecated.*starting a lab/s],
+  [SEGMENT, '/%f', /another cluster's WAL/],
+  [`${SEGMENT}.gz`, '', /another cluster's WAL/],
+  ['README', '/%f', /starting a lab/],
 ])(
   "the check refuses unsandboxed commands only if the archive has another cluster's WAL (archived file: %s)",
-  async (name, target, flags, text) => {
-    const all = [...flags, '--allow-commands', '--postgres-bin', '/absent'];
-    const run = startCheck(withArchive(name, target).file, all);
+  async (name, target, text) => {
+    const run = startCheck(withArchive(name, target).file, UNCONFINED);
     await run.expectExit(2);
     expect(run.program.output + run.program.log).toMatch(text);
   },
@@ -99,33 +98,21 @@ it.each([
 
 it("the check ignores another cluster's WAL in the archive if archive_mode is off", async () => {
   const file = withArchive(SEGMENT).file.replace('"on"', '"off"');
-  const run = startCheck(file, ['--allow-commands', '--postgres-bin', '/absent']);
+  const run = startCheck(file, UNCONFINED);
   await run.expectExit(2);
   expect(run.program.output).toContain('starting a lab');
 });
 
-// The sandbox refuses --tls, which shows the choice without a lab.
-it.runIf(isInstalled).each([
-  ['\n', 'cannot use the sandbox'],
-  ['unconfined\n', "another cluster's WAL"],
-  ['\x04', 'no answer'],
-])(
-  'check --allow-commands asks at a terminal before it runs without the sandbox (typed answer: %j)',
-  (input, text) => {
-    const { dir, file } = withArchive(SEGMENT);
-    writeFileSync(join(dir, 'a.yml'), file);
-    const command = `${process.execPath} dist/etcd.js lab patroni check ${dir}/a.yml --out ${dir} --allow-commands --tls`;
-    const { stdout } = spawnSync('script', ['-qc', command, '/dev/null'], {
-      input,
-      timeout: 60_000,
-    });
-    expect(String(stdout)).toMatch(new RegExp(`in the sandbox instead.*${text}`, 's'));
-  },
-);
+it('check --allow-commands runs nothing if it cannot use the sandbox', async () => {
+  const run = startCheck(withArchive('README').file, ['--allow-commands', '--tls']);
+  await run.expectExit(2);
+  expect(run.program.log).toMatch(/cannot use the sandbox: .* --allow-commands needs it/);
+  expect(run.program.output).not.toContain('starting a lab');
+});
 
 it.each([
   [
-    ['--only', 'frozen-patroni,crash,fire'],
+    ['--only', 'patroni-hang,node-crash,fire'],
     {},
     /unknown failure "fire"; expected one of switchover/,
   ],

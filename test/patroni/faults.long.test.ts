@@ -24,14 +24,14 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     'with --dcs %s keeps PostgreSQL writable without an etcd quorum only in failsafe mode',
     async (dcs) => {
       await start('--nodes', '2', '--dcs', dcs, '--failsafe');
-      expect(await ask('lose-quorum')).toMatch(
+      expect(await ask('dcs-outage')).toMatch(
         /failsafe mode is enabled.*Writes: \d+ acknowledged, 0 failed/s,
       );
       await sql('create table written_without_quorum ()');
       await ask('heal');
 
       await ask('failsafe', 'off');
-      expect(await ask('lose-quorum')).toMatch(/demot.*have been unavailable for/s);
+      expect(await ask('dcs-outage')).toMatch(/demot.*have been unavailable for/s);
       await expect(sql('create table refused ()')).rejects.toThrow('read-only');
       expect(await ask('heal')).toContain('Writes were unavailable for');
       expect(await sql('select count(*) from written_without_quorum')).toBe('0');
@@ -67,7 +67,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
       const output = await ask(...fault, 'for', '25s');
       expect(output).toMatch(/pg1 +continue to run as a leader.* 0 failed.*No acknowledged row/s);
     }
-    const isolated = await ask('isolate');
+    const isolated = await ask('partition');
     expect(isolated).toMatch(/pg1 +demoting self because DCS/);
     await eventually(() => sql('select 1', 2)).toBe('1');
     expect(await ask('heal')).toMatch(/LOST WRITES: pg2 lacks [1-9].*All replicas follow pg2/s);

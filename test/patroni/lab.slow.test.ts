@@ -27,7 +27,7 @@ it.runIf(isInstalled)(
     expect(leaderIn(await ask('list'))).toBe('pg1');
     const failover = await ask('failover');
     expect(leaderIn(failover)).toBe('pg2');
-    expect(failover).toMatch(/^pg2 is the leader after .*^pg1 is back as a replica$.*^Verdict/ms);
+    expect(failover).toMatch(/^pg2 is the leader after .*^Verdict/ms);
     expect(failover).toMatch(/Writes were unavailable for.*All replicas follow pg2/s);
     expect(await sql('select word from t')).toBe('kept');
     await expect(ask('kill', 'pg7')).rejects.toThrow(
@@ -37,11 +37,11 @@ it.runIf(isInstalled)(
     await expect(ask('latency', 'slow')).rejects.toThrow('expected a duration');
     await expect(ask('heal', 'pg1')).rejects.toThrow('usage: heal');
 
-    const outage = await ask('lose-quorum');
-    expect(outage).toMatch(/pg2 +demot.*^Writes have been unavailable for/ms);
-    expect(outage).toContain('and still are. The fault lasts until "heal".\n');
+    const outage = await ask('dcs-outage');
+    expect(outage).toMatch(/pg2 +demot.*^ +Writes have been unavailable for/ms);
+    expect(outage).toMatch(/and still are\..*^The fault lasts until "heal"\.$/ms);
     await expect(sql('create table u ()')).rejects.toThrow('read-only');
-    expect(await ask('heal')).toMatch(/succeed on pg.*^Writes were unavailable for [\d.]+ s\.$/ms);
+    expect(await ask('heal')).toMatch(/succeed on pg.*^ +Writes were unavailable for [\d.]+ s\./ms);
 
     killed.kill('SIGKILL');
     await untilNothingIsLeft();

@@ -29,7 +29,7 @@ describe.runIf(isCurrent).concurrent('the check', { timeout: LAB_MS_MAX }, () =>
     const scenario = {
       lab: { members: 1, config },
       steps: [
-        'freeze-patroni leader',
+        'patroni-hang leader',
         'until new-leader',
         'wait 20s',
         'heal',

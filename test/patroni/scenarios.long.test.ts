@@ -61,7 +61,7 @@ describe.runIf(isInstalled)(
   { timeout: LAB_MS_MAX },
   () => {
     // scenarios.mjs runs all shipped scenarios. These lose rows, lose none, and stop writes.
-    it.each(['partition', 'frozen-patroni-sync', 'dcs-outage'])(
+    it.each(['partition', 'patroni-hang-sync', 'dcs-outage'])(
       'in the scenario %s',
       async (name) => {
         await witnessed(shipped(name));
@@ -71,10 +71,7 @@ describe.runIf(isInstalled)(
     // Without pg_rewind the loser keeps its rows, so the witness cannot miss the last one.
     it('in a split brain after which one primary cannot rejoin', async () => {
       const config = '  config: {bootstrap: {dcs: {postgresql: {use_pg_rewind: false}}}}';
-      const scenario = shipped('frozen-patroni').replace(
-        'steps:',
-        `${config}\nsettle: 40s\nsteps:`,
-      );
+      const scenario = shipped('patroni-hang').replace('steps:', `${config}\nsettle: 40s\nsteps:`);
       const { verdict } = await witnessed(`${scenario}  - replicas-rejoin # fails\n`);
       expect(verdict?.splitBrain).toMatchObject({ nodes: ['pg1', 'pg2'] });
     });
@@ -96,7 +93,7 @@ describe.runIf(isInstalled)('a scenario run', { timeout: LAB_MS_MAX }, () => {
     new ScenarioRun(['s.yml'], {
       's.yml': `lab: {nodes: 2, members: 1}\nsettle: 5s\nsteps: [${steps}]\nexpect: [${expected}]`,
     });
-  const FROZEN = 'freeze-patroni pg1, freeze-postgres pg2, wait 10m';
+  const FROZEN = 'patroni-hang pg1, freeze-postgres pg2, wait 10m';
 
   it.each([
     ['SIGINT', /Started pg1/],
@@ -136,7 +133,7 @@ describe.runIf(isInstalled)('a scenario run', { timeout: LAB_MS_MAX }, () => {
   it.each(['wait 1s', 'until healthy within 5s'])(
     'detects the split brain from a frozen Patroni even if its last step, "%s", ends earlier',
     async (step) => {
-      const run = start(`freeze-patroni, ${step}`, 'one-primary');
+      const run = start(`patroni-hang, ${step}`, 'one-primary');
       await run.expectExit(1);
       const failed = step.startsWith('until') ? [step, 'one-primary'] : ['one-primary'];
       expect(run.result.checks).toMatchObject(failed.map((text) => ({ text, status: 'failed' })));

@@ -48,8 +48,8 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   });
 
   it.for([
-    ['isolate pg2', 1],
-    ['isolate pg2 for 1s', 0],
+    ['partition pg2', 1],
+    ['partition pg2 for 1s', 0],
   ] as const)(
     'that expects a delayed standby to rejoin after the step "%s" exits with %i',
     async ([step, code], test) => {
@@ -117,7 +117,7 @@ describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, ()
   });
 
   it('lets a node that its watchdog resets during an etcd outage rejoin without Patroni exiting', async (test) => {
-    const steps = ['kill-patroni', 'lose-quorum', 'wait 45s', 'heal'];
+    const steps = ['kill-patroni', 'dcs-outage', 'wait 45s', 'heal'];
     const scenario = { steps, expect: ['replicas-rejoin'] };
     const run = start(test, scenario, patroniFile({}, { watchdog: { mode: 'required' } }));
     await run.expectExit(0);

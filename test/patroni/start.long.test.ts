@@ -163,7 +163,7 @@ postgresql:
 
     await start();
     expect(await sql('select word from t')).toBe('kept');
-    expect(await ask('isolate', 'pg2', 'for', '1s')).toContain('All replicas follow pg1');
+    expect(await ask('partition', 'pg2', 'for', '1s')).toContain('All replicas follow pg1');
   });
 
   it('can run as two concurrent instances, including one without root', async () => {
@@ -177,6 +177,6 @@ postgresql:
       lab.child.stdin?.end('freeze-postgres replica for 1s\nisolate for 1s\n');
       return lab;
     });
-    for (const lab of labs) await lab.printed(/lab> isolate.*All replicas follow.*End of input/s);
+    for (const lab of labs) await lab.printed(/lab> partition.*All replicas follow.*End of input/s);
   });
 });

@@ -43,7 +43,7 @@ describe.runIf(isInstalled)('the verdict of the Patroni lab', { timeout: LAB_MS_
 
   it("reports no lost rows after the primary's Patroni is frozen in synchronous mode", async () => {
     await start('--nodes', '2', '--members', '1', '--sync');
-    await ask('freeze-patroni');
+    await ask('patroni-hang');
     await eventually(() => canWrite(2)).toBe('t');
     await eventually(() => ask('verdict')).toMatch(/No two nodes.*pg1 and pg2 are primaries/s);
     // Patroni 3.0.2 could take the leader key back when it wakes.

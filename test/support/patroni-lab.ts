@@ -67,9 +67,7 @@ export function launch(
   options: SpawnOptions = {},
   command = ETCD,
 ): Launched {
-  // Other tests must not take the ports of a lab that is stopped for a moment.
-  const ports = command === ETCD ? ['--spread-ports'] : [];
-  const [file, ...args] = [...command, 'lab', 'patroni', '--dir', dir, ...ports, ...flags];
+  const [file, ...args] = [...command, 'lab', 'patroni', '--dir', dir, ...flags];
   const child = spawn(file, args, { detached: true, ...options });
   labs.push(child);
   let text = '';

@@ -1,16 +1,16 @@
 /** Runs an HAProxy that sends clients to the node whose Patroni responds to GET /primary. */
 
 import { existsSync, writeFileSync } from 'node:fs';
-import { delimiter, join } from 'node:path';
+import { join } from 'node:path';
 import { configOf, type Directory, labError, loginOf } from '../config/directory.ts';
 import type { Login } from '../observe/sql.ts';
 import type { Lab } from './lab.ts';
+import { findProgram } from './programs.ts';
 
 export const HAPROXY = 'haproxy';
 
 export function findHaproxy(): string {
-  const directories = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin'];
-  const program = directories.map((directory) => join(directory, HAPROXY)).find(existsSync);
+  const program = findProgram(HAPROXY, ['/usr/sbin']);
   if (program !== undefined) return program;
   throw labError('HAProxy is not installed. On Debian: apt-get install haproxy');
 }

@@ -2,8 +2,9 @@
 
 import { type ExecFileOptions, execFile } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { delimiter, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
+import which from 'which';
 import { isProgramMissing } from '../../platform/child.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
 import { type Lab, quiet, until } from './lab.ts';
@@ -11,13 +12,20 @@ import { asUser, signalAll } from './processes.ts';
 
 export const TOOL_MS_MAX = 120_000;
 
+/** Returns the absolute path of a program that is on the PATH, or else in one of `more`. */
+export function findProgram(name: string, more: readonly string[]): string | undefined {
+  const path = [process.env['PATH'] ?? '', ...more].join(delimiter);
+  const found = which.sync(name, { path, nothrow: true });
+  return found === null ? undefined : resolve(found);
+}
+
 /** Runs a program to its end. If it is missing, the error says so and has the code ENOENT. */
 export async function run(program: string, args: readonly string[], given: ExecFileOptions = {}) {
   const options = { timeout: TOOL_MS_MAX, ...given };
   try {
     return await promisify(execFile)(program, args, { ...options, encoding: 'utf8' });
   } catch (error) {
-    if (!isProgramMissing(program, error as Error, options.env)) throw error;
+    if (!isProgramMissing(program, error as Error)) throw error;
     throw Object.assign(new Error(`${program}: command not found`), { code: 'ENOENT' });
   }
 }

@@ -33,11 +33,8 @@ async function prepared(options: Omit<LabOptions, 'dir'> = {}) {
 }
 
 describe.runIf(IS_POSIX && hasUser)('a new lab', () => {
-  it.each([
-    [{}, /:1[2-4]\d01$/],
-    [{ spreadPorts: true }, /:[23]\d\d01$/],
-  ])('with the options %j gives etcd a client port that matches %s', async (options, port) => {
-    expect(endpointOf((await prepared(options)).directory, 'etcd1')).toMatch(port);
+  it('takes ports below the ephemeral ones', async () => {
+    expect(endpointOf((await prepared()).directory, 'etcd1')).toMatch(/:[23]\d\d01$/);
   });
 
   it('uses the given programs, and refuses a later change of --postgres-bin', async () => {

@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { createServer, type Server } from 'node:net';
-import { delimiter, dirname, join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { isOlder } from '../../base/patroni-version.ts';
 import type { Call, CommandError } from '../../cli/commands/command.ts';
 import { describeCommands } from '../config/commands.ts';
@@ -35,12 +35,11 @@ import { describeChanges, readConfig, UserConfig } from '../config/user-config.t
 import { findHaproxy } from './haproxy.ts';
 import type { Lab, Print, Programs, Sandbox } from './lab.ts';
 import { asUser, type User } from './processes.ts';
-import { run } from './programs.ts';
+import { findProgram, run } from './programs.ts';
 
 export const DEFAULT_DIR = 'patroni-lab';
 /** The port ranges for labs. All are below the system's ephemeral ports. */
-const USUAL = { first: 12_300, count: 20 };
-const SPREAD = { first: 24_000, count: 87 };
+const RANGES = { first: 24_000, count: 87 };
 const PORTS_STEP = 100;
 /** The file that holds a hash of the user's configuration from which the lab was created. */
 const DIGEST = 'config.sha256';
@@ -87,8 +86,7 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   const machine = await inspectMachine(programs.binDir, postgres, options.buffersBytesMax);
   const config = new UserConfig(options, machine);
   const { nodes = 3, members = 3, tls: isTls = false } = options;
-  const ranges = options.spreadPorts ? rangesOf(SPREAD, folder) : rangesOf(USUAL);
-  const { firstPort, releasePorts } = await freePorts(ranges, { nodes, members });
+  const { firstPort, releasePorts } = await freePorts(rangesOf(folder), { nodes, members });
   const dcs = options.dcs === 'etcd' ? 'etcd' : 'etcd3';
   const password = randomBytes(12).toString('hex');
   const { binDir, user } = programs;
@@ -144,12 +142,11 @@ export function findPrograms({ patroni, postgresBin, etcd }: Options, binDir?: s
 
 /** Returns the directory of `postgres` on the PATH, or else of Debian's newest version. */
 export function postgresPrograms(): string {
-  const onPath = (process.env['PATH'] ?? '').split(delimiter);
   const debian = '/usr/lib/postgresql';
   const versions = existsSync(debian) ? readdirSync(debian) : [];
   const newestFirst = versions.sort((a, b) => Number(b) - Number(a));
-  const folders = [...onPath, ...newestFirst.map((version) => join(debian, version, 'bin'))];
-  const postgres = folders.map((folder) => join(folder, 'postgres')).find(existsSync);
+  const folders = newestFirst.map((version) => join(debian, version, 'bin'));
+  const postgres = findProgram('postgres', folders);
   if (postgres === undefined) throw notInstalled('PostgreSQL');
   return dirname(realpathSync(postgres));
 }
@@ -224,11 +221,12 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
 }
 
 /**
- * Returns the first port of each port range, in the order in which to try them. `seed` rotates the
- * order, so that a new lab is unlikely to take the ports that a stopped lab will need again.
+ * Returns the first port of each port range, in the order in which to try them. `folder` rotates
+ * the order, so that a new lab is unlikely to take the ports that a stopped lab will need again.
  */
-function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
-  const start = seed === undefined ? 0 : createHash('sha256').update(seed).digest().readUInt32BE();
+function rangesOf(folder: string): number[] {
+  const { first, count } = RANGES;
+  const start = createHash('sha256').update(folder).digest().readUInt32BE();
   return Array.from({ length: count }, (_, i) => first + ((start + i) % count) * PORTS_STEP);
 }
 

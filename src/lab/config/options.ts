@@ -36,8 +36,6 @@ export interface LabOptions {
   readonly behavesAsEtcd?: boolean;
   /** The directory of PostgreSQL's programs. */
   readonly postgresBin?: string;
-  /** Choose the ports by a hash of `dir`, instead of the first free ones from 12300. */
-  readonly spreadPorts?: boolean;
   /** The number of sites (data centres), or a layout such as `dc1=pg1,etcd1/dc2=pg2,etcd2`. */
   readonly sites?: string;
   readonly haproxy?: boolean;
@@ -68,10 +66,12 @@ export const LAB_FLAGS: readonly Flag[] = [
   ),
   flag('patroni', 'string', 'patroni', 'the Patroni program, with patronictl beside it'),
   flag('postgres-bin', 'string', '', "the directory of PostgreSQL's programs for a new lab"),
-  flag('spread-ports', 'bool', 'false', "choose a new lab's ports by --dir, not from 12300 on"),
   flag('sites', 'string', '', 'a number of sites, or a layout: a=pg1,etcd1,etcd2/b=pg2,pg3,etcd3'),
   flag('haproxy', 'bool', 'false', 'also write through an HAProxy that checks /primary'),
 ];
+
+export const listIn = (call: Call, name: string): string[] =>
+  call.isGiven(name) ? call.flag(name).split(',') : [];
 
 /** Returns only the options whose flags were given. */
 export function optionsOf(call: Call, flags = LAB_FLAGS): Omit<LabOptions, 'dir'> {

@@ -3,8 +3,9 @@
  * other machines, write outside its directory or run commands, so unknown sections are left out.
  */
 
-import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { ValueError } from '../../base/value-error.ts';
+import { MIB, readTextFile } from '../../config/text-file.ts';
 import { yaml } from '../../config/yaml.ts';
 import { type ConfigChange, shownKey, unnamedDifferences } from './differences.ts';
 import { labError, parseYaml, valueAt } from './directory.ts';
@@ -13,8 +14,6 @@ import { type Machine, misfitOf } from './machine.ts';
 import type { LabOptions, Settings } from './options.ts';
 import { YAML } from './patroni-yaml.ts';
 import { COMMAND, type Fate, fateOf, keysOf, UNKNOWN } from './settings-table.ts';
-
-const FILE_BYTES_MAX = 1024 * 1024;
 
 /** Patroni's defaults where the lab's file differs. They apply if the user's file omits the key. */
 const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
@@ -259,9 +258,9 @@ export function readConfig(path: string): Settings {
 
 export function readText(path: string): string {
   try {
-    if (statSync(path).size > FILE_BYTES_MAX) throw new Error('it is larger than 1 MiB');
-    return readFileSync(path, 'utf8');
+    return readTextFile(path, MIB).text;
   } catch (error) {
+    if (error instanceof ValueError) throw labError(error.message);
     throw labError(`cannot read ${path}: ${(error as Error).message}`);
   }
 }

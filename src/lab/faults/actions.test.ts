@@ -16,8 +16,8 @@ it.each([
 
 it.each([
   ['frieze pg1', 'unknown action "frieze"'],
-  ['isolate pg3', 'expected one of pg1, pg2, leader, replica, sync'],
-  ['isolate all', 'expected one of'],
+  ['partition pg3', 'expected one of pg1, pg2, leader, replica, sync'],
+  ['partition all', 'expected one of'],
   ['kill', 'expected one of pg1, pg2, etcd1'],
   ['cut-member pg1', 'expected one of etcd1'],
   ['cut for', 'expected a duration'],
@@ -33,18 +33,4 @@ it.each([
   ['set ttl', 'expected key=value'],
 ])('the invalid scenario step %j is refused', (line, message) => {
   expect(() => parseStep(line, names)).toThrow(message);
-});
-
-it.each([
-  ['patroni-hang', 'freeze-patroni'],
-  ['frozen-patroni', 'freeze-patroni'],
-  ['postgres-crash', 'crash-postgres'],
-  ['crash-postgres', 'crash-postgres'],
-  ['node-crash', 'crash'],
-  ['freeze-postgres', 'freeze-postgres'],
-])('the lab resolves the name %s to the action %s', (name, action) => {
-  expect(parseStep(`${name} pg1`, { nodes: ['pg1'], members: [] })).toEqual({
-    action,
-    args: ['pg1'],
-  });
 });

@@ -308,7 +308,7 @@ function describeAvailability(verdict: Verdict): string {
   return `${summaryOf(verdict)} Longest stall: ${stall}. Writes: ${counts.join(', ')}.`;
 }
 
-export function summaryOf(verdict: Verdict): string {
+function summaryOf(verdict: Verdict): string {
   const { unavailableMs, isWritable, writes, splitBrain, lost } = verdict;
   return line('Availability', unavailableMs, (ms) => {
     if (isWritable !== true)

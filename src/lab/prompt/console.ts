@@ -5,11 +5,10 @@ import { type Print, sleep, WAIT_MS_MAX } from '../cluster/lab.ts';
 import { failoverMsOf, list } from '../cluster/nodes.ts';
 import { labError } from '../config/directory.ts';
 import { ACTIONS, actionOf, parseStep, type Step } from '../faults/actions.ts';
-import { taughtNameOf } from '../faults/names.ts';
 import { settle } from '../observe/final.ts';
 import { seconds } from '../observe/record.ts';
 import { lineOf } from '../observe/timeline.ts';
-import { describeVerdict, STALL_MS, summaryOf, type Verdict } from '../observe/verdict.ts';
+import { describeVerdict, STALL_MS, type Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
 
 /** Limit: the most timeline lines that are shown for the time between two commands. */
@@ -38,7 +37,7 @@ export class Console {
   async perform(line: string, print: Print): Promise<void> {
     const session = this.#session;
     const [word = '', ...args] = line.trim().split(/\s+/);
-    const verb = VERBS.find((one) => nameOf(one) === taughtNameOf(word));
+    const verb = VERBS.find((one) => nameOf(one) === word);
     if (verb === undefined) throw labError(`the commands are ${VERBS.map(nameOf).join(', ')}`);
     if (!('after' in verb) && args.length > 0) throw labError(`usage: ${verb.use}`);
     if (word === 'stop') return session.lab.end.abort();
@@ -75,17 +74,14 @@ export class Console {
       unfollow();
       this.#printedMs = session.now();
       // Report even if the action threw halfway, because it may already have disrupted writes.
-      if (hasActed() && !session.signal.aborted) await this.#report(step, sinceMs, print);
+      if (hasActed() && !session.signal.aborted) await this.#report(sinceMs, print);
     }
     if (isSettled) await this.#list(print);
   }
 
-  async #report({ action }: Step, fromMs: number, print: Print): Promise<void> {
-    const verdict = await this.#session.verdict({ fromMs, print });
-    const isWatched = actionOf(action).after === 'watch';
-    const lasts = this.#session.faults.canHeal ? ' The fault lasts until "heal".' : '';
-    if (isWatched || action === 'heal') print(`${summaryOf(verdict)}${lasts}\n`);
-    printVerdict(verdict, print);
+  async #report(fromMs: number, print: Print): Promise<void> {
+    printVerdict(await this.#session.verdict({ fromMs, print }), print);
+    if (this.#session.faults.canHeal) print('The fault lasts until "heal".\n');
   }
 
   /** Waits for the step's effects to show. Returns whether it waited for the cluster to recover. */
@@ -106,10 +102,6 @@ export class Console {
     if (after !== 'settle' && faults.canHeal) return false;
     const reason = await settle(lab, faults, print, WAIT_MS_MAX);
     if (reason !== null) throw labError(`timed out waiting for the cluster to recover: ${reason}`);
-    const span = lab.timeline.record.faults.findLast(({ action }) => action === 'failover');
-    for (const node of span && step.action === 'failover' ? span.targets : []) {
-      if (lab.probes.roleOf(node) === 'replica') print(`${node} is back as a replica\n`);
-    }
     return true;
   }
 }

@@ -1,10 +1,10 @@
 /** Finds out, before any sandbox starts, which parts of this machine to share and which to hide. */
 
-import { existsSync, readFileSync, readlinkSync, realpathSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs';
 import { homedir } from 'node:os';
-import { basename, delimiter, dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import type { Lab, Programs } from '../cluster/lab.ts';
-import { run } from '../cluster/programs.ts';
+import { findProgram, run } from '../cluster/programs.ts';
 import { findPrograms, versionsOf } from '../cluster/setup.ts';
 import { commandsIn, pathsIn } from '../config/commands.ts';
 import { labError, valueAt } from '../config/directory.ts';
@@ -40,17 +40,10 @@ const SCAN_MS_MAX = 300_000;
 export const isWithin = (path: string, directory: string): boolean =>
   path === directory || path.startsWith(directory === '/' ? '/' : `${directory}/`);
 
-function isProgram(path: string): boolean {
-  return existsSync(path) && statSync(path).isFile() && (statSync(path).mode & 0o111) !== 0;
-}
-
-function which(name: string): string | undefined {
-  const directories = [...(process.env['PATH'] ?? '').split(delimiter), ...SYSTEM_PATH];
-  return directories.map((directory) => resolve(directory, name)).find(isProgram);
-}
+const isProgram = (path: string): boolean => findProgram(path, []) !== undefined;
 
 function findTool(name: keyof typeof PACKAGES): string {
-  const path = which(name);
+  const path = findProgram(name, SYSTEM_PATH);
   if (path === undefined) throw new NoSandbox(`it needs ${name}: install ${PACKAGES[name]}`);
   return path;
 }
@@ -90,7 +83,7 @@ export async function inspectHost(
   const found = findPrograms(options, isInstalled && !options.postgresBin ? own : undefined);
   const versions = await versionsOf(options, found);
   const [patroni = '', patronictl = ''] = [found.patroni, found.patronictl].map(
-    (one) => which(one) ?? one,
+    (one) => findProgram(one, SYSTEM_PATH) ?? one,
   );
   const python = /^#! *(\S+)/.exec(readFileSync(patroni, 'latin1'))?.[1] ?? '';
   const scripts = (options.allowCommands ? machines : [])

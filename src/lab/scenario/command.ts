@@ -7,7 +7,6 @@ import { errorMessage } from '../../base/errors.ts';
 import type { Call, Command } from '../../cli/commands/command.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
 import { LAB_FLAGS, optionsOf } from '../config/options.ts';
-import { synonymsOf, taughtNameOf } from '../faults/names.ts';
 import { readEffective } from '../observe/settings.ts';
 import { pageOf } from './page.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from './reporting.ts';
@@ -98,11 +97,9 @@ function pathOf([name, ...more]: readonly string[]): string {
   if (name !== undefined && existsSync(name) && !statSync(name).isDirectory()) return name;
   const directory = fileURLToPath(new URL(SHIPPED, import.meta.url));
   const names = readdirSync(directory).map((file) => parse(file).name);
-  const shipped = synonymsOf(name ?? '').find((one) => names.includes(one));
-  if (shipped !== undefined) return join(directory, `${shipped}.yml`);
+  if (name !== undefined && names.includes(name)) return join(directory, `${name}.yml`);
   const problem = name === undefined ? 'run needs a scenario' : `there is no file ${name}`;
-  const taught = names.map(taughtNameOf).sort();
-  throw new Error(`${problem}. These are in ${directory}:\n  ${taught.join('\n  ')}`);
+  throw new Error(`${problem}. These are in ${directory}:\n  ${names.sort().join('\n  ')}`);
 }
 
 function write(base: string, result: Result): void {

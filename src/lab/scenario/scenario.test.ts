@@ -1,7 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { expect, it } from 'vitest';
-import { taughtNameOf } from '../faults/names.ts';
 import { type Options, parseScenario } from './scenario.ts';
 
 const GOOD = `description: An example
@@ -9,7 +8,7 @@ lab:
   nodes: 2
   config: prod/patroni.yml
 steps:
-  - freeze-patroni leader for 40s
+  - patroni-hang leader for 40s
   - until new-leader within 30s
   - wait: 1m
 expect:
@@ -24,7 +23,7 @@ it('the scenario parser reads options, steps and expectations with their line nu
     description: 'An example',
     options: { nodes: 2, config: resolve('dir/prod/patroni.yml') },
     steps: [
-      { line: 6, action: { action: 'freeze-patroni', args: ['leader'], forMs: 40_000 } },
+      { line: 6, action: { action: 'patroni-hang', args: ['leader'], forMs: 40_000 } },
       { line: 7, withinMs: 30_000 },
       { line: 8, text: 'wait 1m', waitMs: 60_000 },
     ],
@@ -33,7 +32,7 @@ it('the scenario parser reads options, steps and expectations with their line nu
 });
 
 it.each([
-  ['freeze-patroni leader', 'freez leader', /line 6: unknown step "freez"; .*patroni-hang/],
+  ['patroni-hang leader', 'freez leader', /line 6: unknown step "freez"; .*patroni-hang/],
   ['leader for', 'pg3 for', /line 6: .*pg1, pg2/],
   ['for 40s', 'for 40', /line 6: /],
   ['new-leader', 'new-lead', /line 7: unknown condition "new-lead"/],
@@ -112,7 +111,7 @@ it.each(readdirSync('docs/patroni/scenarios'))(
     const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
     expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
     expect(readFileSync('docs/patroni/lab.md', 'utf8')).toContain(
-      `\`${taughtNameOf(name.replace('.yml', ''))}\``,
+      `\`${name.replace('.yml', '')}\``,
     );
   },
 );

@@ -7,7 +7,6 @@ import { parseDuration } from '../../go-forms/duration.ts';
 import { checkOptions, type LabOptions, namesOf, type Settings } from '../config/options.ts';
 import { checkOverrides, checkSetting } from '../config/user-config.ts';
 import { ACTIONS, actionOf, parseStep, type Step } from '../faults/actions.ts';
-import { taughtNameOf } from '../faults/names.ts';
 import { CLIENT_KINDS, type ClientKind } from '../observe/record.ts';
 import { CONDITIONS, type Condition } from './conditions.ts';
 import { EXPECTATIONS, type Expectation, forClient } from './expectations.ts';
@@ -102,11 +101,7 @@ function optionsIn(source: Source, flags: Options): Options {
 
 function instructionOf(text: string, options: Options): Instruction {
   const [word = '', ...args] = text.split(' ');
-  checkName('step', taughtNameOf(word), [
-    ...ACTIONS.map(({ use }) => firstWord(use)),
-    'wait',
-    'until',
-  ]);
+  checkName('step', word, [...ACTIONS.map(({ use }) => firstWord(use)), 'wait', 'until']);
   if (word === 'wait') {
     if (args.length !== 1) throw new Error('usage: wait <time>');
     return { waitMs: timeOf(args[0]) };

@@ -39,11 +39,7 @@ export function withLab(
   work: (session: Session) => Promise<void>,
 ): Promise<void> {
   return withDirectory(options.dir, around, async (dir) => {
-    const session = await openLab(
-      { spreadPorts: true, ...options, dir },
-      around.print,
-      around.signal,
-    );
+    const session = await openLab({ ...options, dir }, around.print, around.signal);
     const started = session.start();
     await started.then(() => work(session)).finally(() => session.close());
   });

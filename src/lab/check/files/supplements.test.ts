@@ -8,14 +8,14 @@ import { ClusterFiles, readCluster } from './cluster-files.ts';
 import { readingsOf } from './reading.ts';
 import { NO_SUPPLEMENTS, readSupplements } from './supplements.ts';
 
-function fileWith(text: string): string {
+function fileWith(text: string | Buffer): string {
   const dir = mkdtempSync(join(tmpdir(), 'supplement-'));
   onTestFinished(() => rmSync(dir, { recursive: true }));
   writeFileSync(join(dir, 'file'), text);
   return join(dir, 'file');
 }
 
-const given = (texts: Record<string, string[]>) =>
+const given = (texts: Record<string, (string | Buffer)[]>) =>
   readSupplements((flag) => (texts[flag] ?? []).map(fileWith));
 
 it('the check creates one node for each environment file', () => {
@@ -30,6 +30,18 @@ it('the check creates one node for each environment file', () => {
     })),
   );
   expect(() => given({ env: ['A=1\nhunter2'] })).toThrow(/file:2: expected NAME=value$/);
+});
+
+it.each([
+  ['CR line ends', '# a comment\rA=p#ss\rB=é\r'],
+  ['UTF-16', Buffer.from('\uFEFF# a comment\r\nA=p#ss\r\nB=é\r\n', 'utf16le')],
+])('the check reads an environment file with %s', (_, text) => {
+  expect(given({ env: [text] }).variables).toEqual([{ A: 'p#ss', B: 'é' }]);
+});
+
+it('the check refuses an environment file in a legacy code page', () => {
+  const env = [Buffer.from('A=1\nB=é\n', 'latin1')];
+  expect(() => given({ env })).toThrow(/line 2: .*save the file as UTF-8/);
 });
 
 it.each([

@@ -62,10 +62,7 @@ function parsed(path: string, text: string): unknown {
   return /(\.port|_size)$/.test(path) ? Number(text) : text;
 }
 
-const linesOf = (path: string): string[] =>
-  readText(path)
-    .replace(/^\uFEFF/, '')
-    .split(/\r?\n/);
+const linesOf = (path: string): string[] => readText(path).split(/\r\n?|\n/);
 
 /** `NAME=value` lines, as Docker and systemd take them. Quotes around a whole value are removed. */
 function readVariables(path: string): Variables {

@@ -5,8 +5,7 @@ import { hbaOf } from '../files/cluster-files.ts';
 import { planned, type Subject } from '../plan.ts';
 import { MB } from '../trials/wal.ts';
 
-export const HOW_TO_RUN_COMMANDS =
-  '"--sandbox --allow-commands" runs your commands confined. Without --sandbox, they can overwrite your real WAL archive.';
+export const HOW_TO_RUN_COMMANDS = '--allow-commands runs your commands, confined in the sandbox.';
 
 /** Yields the gaps that follow from the user's files and flags. */
 export function* gapsOf(subject: Subject, skipped: readonly string[]): Generator<string> {

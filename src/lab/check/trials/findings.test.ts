@@ -112,9 +112,9 @@ it.each([
 );
 
 it.each([
-  [0, 'crash pg2,kill pg3'],
-  [1, 'crash pg2,kill pg3'],
-  [2, 'crash pg2,crash pg3'],
+  [0, 'node-crash pg2,kill pg3'],
+  [1, 'node-crash pg2,kill pg3'],
+  [2, 'node-crash pg2,node-crash pg3'],
 ])(
   'if etcd tolerates the loss of %i machines, the standby-loss scenario runs the steps "%s"',
   (spare, steps) => {

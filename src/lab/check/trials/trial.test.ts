@@ -147,7 +147,7 @@ describe('a trial', () => {
         world.done.push([action, ...args].join(' '));
         active.push({
           action,
-          targets: [...args, ...(action === 'crash' ? args.flatMap(membersOn) : [])],
+          targets: [...args, ...(action === 'node-crash' ? args.flatMap(membersOn) : [])],
         });
       },
     };
@@ -157,12 +157,12 @@ describe('a trial', () => {
   }
 
   it.each<[string, readonly Phase[], string]>([
-    ['partition', FAILOVER, '7 B before, isolate leader, 7 B during, heal'],
-    ['patroni-hang', FAILOVER, 'delay-wal 700ms leader, freeze-patroni leader, heal'],
-    ['site-loss-dc1', FAILOVER, 'local standbys, lose-site dc1, heal'],
-    ['standby-and-dcs', STEADY, 'crash pg2, lose-quorum, heal'],
-    ['standby-loss', STEADY, 'crash pg3, crash pg2, 7 B during, heal'],
-    ['standby-then-primary', FAILOVER, 'crash pg3, crash leader, heal'],
+    ['partition', FAILOVER, '7 B before, partition leader, 7 B during, heal'],
+    ['patroni-hang', FAILOVER, 'delay-wal 700ms leader, patroni-hang leader, heal'],
+    ['site-loss-dc1', FAILOVER, 'local standbys, site-loss dc1, heal'],
+    ['standby-and-dcs', STEADY, 'node-crash pg2, dcs-outage, heal'],
+    ['standby-loss', STEADY, 'node-crash pg3, node-crash pg2, 7 B during, heal'],
+    ['standby-then-primary', FAILOVER, 'node-crash pg3, node-crash leader, heal'],
   ])('of %s takes all its steps, with the synchronous pg3 first', async (name, phases, done) => {
     const settings = { synchronous_standby_names: 'ANY 1 ("pg3")' };
     expect(await run(name, phases, { settings })).toMatchObject({ status: 'passed' });
@@ -172,7 +172,7 @@ describe('a trial', () => {
   it('passes only conditionally if the lab has spared an etcd member', async () => {
     const given = { isColocated: true, settings: { retry_timeout: 3, failsafe_mode: false } };
     const { checks, isConditional } = await run('standby-loss', STEADY, given);
-    expect(world.done.join(', ')).toBe('crash pg2, kill pg3, 7 B during, heal, start pg3');
+    expect(world.done.join(', ')).toBe('node-crash pg2, kill pg3, 7 B during, heal, start pg3');
     expect(isConditional).toBe(true);
     expect(checks.find(({ text }) => text === 'writes-resume')?.conditionIds).toEqual([
       'etcd-election',
@@ -193,7 +193,7 @@ describe('a trial', () => {
     const settings = { synchronous_standby_names: 'pg3' };
     const { status } = await run('standby-then-primary', NO_PRIMARY, { settings });
     expect([status, ...world.done].join(', ')).toBe(
-      'failed, crash pg3, crash leader, start pg3, heal',
+      'failed, node-crash pg3, node-crash leader, start pg3, heal',
     );
   });
 

@@ -1,0 +1,25 @@
+/** Protects a real WAL archive from the user's commands when they run without the sandbox. */
+
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { pathsIn } from '../../config/commands.ts';
+import { isOn } from '../../config/features.ts';
+import { type NodeFile, parameterOf } from './cluster-files.ts';
+
+/**
+ * Safety: throws if the user's commands would write into a directory that holds WAL. A lab is
+ * always a new cluster, so that WAL belongs to another cluster.
+ */
+export function checkArchives(file: NodeFile): void {
+  const commands = ['archive_cleanup_command', 'recovery_end_command'];
+  const mode = parameterOf(file, 'archive_mode');
+  if (isOn(mode) || /^always$/i.test(String(mode))) commands.push('archive_command');
+  for (const path of commands.flatMap((name) => pathsIn(String(parameterOf(file, name))))) {
+    const dir = [path, dirname(path)].find((one) => existsSync(one) && statSync(one).isDirectory());
+    if (dir === undefined || !readdirSync(dir).some((name) => /0000[\dA-F]{20}/.test(name)))
+      continue;
+    throw new Error(
+      `your commands would write into ${dir}, which holds another cluster's WAL: use --sandbox`,
+    );
+  }
+}
