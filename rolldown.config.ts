@@ -1,5 +1,5 @@
 // Bundles this project's own modules, which load much faster as a few files than as hundreds.
-// Dependencies stay in node_modules. tsc has written the declarations before this runs.
+// Run-time dependencies stay in node_modules. tsc has written the declarations before this runs.
 import { resolve } from 'node:path';
 import { defineConfig, type RolldownOptions } from 'rolldown';
 import manifest from './package.json' with { type: 'json' };

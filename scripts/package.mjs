@@ -341,7 +341,7 @@ function buildWheel(work, out) {
   const settings = fs.readFileSync(join(ROOT, 'fixtures/python/pyproject.toml'), 'utf8');
   write(join(project, 'pyproject.toml'), `${settings}\n${filled('wheel.toml', {})}`);
   put(join(ROOT, 'LICENSE'), join(project, 'LICENSE'));
-  put(join(ROOT, 'dist/licenses.txt'), join(project, 'LICENSES-web-ui.txt'));
+  put(join(ROOT, 'dist/licenses.txt'), join(project, 'LICENSES-bundled.txt'));
   const server = join(project, 'pytest_etcd_node/server');
   stagePrograms(server);
   stageDependencies(server, isNeeded);

@@ -109,7 +109,7 @@ function componentOf({ version, arch, sha256 }) {
 }
 
 /**
- * The licences of the web UI's packages and of `loaded`, with those of the libraries inside them.
+ * The licences of the bundled packages and of `loaded`, with those of the libraries inside them.
  * @type {(loaded: string[]) => string}
  */
 export function licensesOf(loaded) {

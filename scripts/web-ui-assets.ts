@@ -1,10 +1,14 @@
 /** Build plugin that adds the HTML and CSS of the web UI, and licences of bundled packages. */
 
 import { readdirSync, readFileSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import type { Plugin } from 'rolldown';
 
 const PACKAGE_DIRECTORY = /^.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+/;
+/** The packages that the programs and the library contain. */
+const BUNDLED = ['@exodus/bytes', 'fastest-levenshtein'].map((name) =>
+  resolve('node_modules', name),
+);
 
 export function webUiAssets(): Plugin {
   return {
@@ -20,7 +24,7 @@ export function webUiAssets(): Plugin {
       this.emitFile({ type: 'asset', fileName: 'ui/index.html', source: html });
 
       const packages = new Set(script.moduleIds.flatMap((id) => PACKAGE_DIRECTORY.exec(id) ?? []));
-      const licences = [...packages].sort().map(licenceOf).join('\n');
+      const licences = [...packages, ...BUNDLED].sort().map(licenceOf).join('\n');
       this.emitFile({ type: 'asset', fileName: 'licenses.txt', source: licences });
     },
   };

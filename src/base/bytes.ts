@@ -1,9 +1,7 @@
 /**
- * Byte-level helpers: big-endian 64-bit integers, and the CRC-32C used by the WAL, snapshot files
- * and HashKV. Counters are handled as two 32-bit halves to avoid `bigint`.
+ * Byte-level helpers: big-endian 64-bit integers and short copies. Counters are handled as two
+ * 32-bit halves to avoid `bigint`.
  */
-
-import { FOLDED_BYTES_MIN, foldForCrc } from './crc-folding.ts';
 
 const TWO_32 = 0x1_0000_0000;
 
@@ -100,105 +98,4 @@ export function copyBytes(
   if (length <= LOOP_BYTES_MAX) {
     for (let i = 0; i < length; i++) target[at + i] = source[from + i] as number;
   } else target.set(length === source.length ? source : source.subarray(from, to), at);
-}
-
-// CRC-32C (Castagnoli), computed with the slicing-by-8 algorithm.
-
-/** The CRC-32C polynomial, with its bits reversed. */
-const POLYNOMIAL = 0x82f6_3b78;
-
-/** The eight tables of 256 entries, in one array, which V8 indexes faster than eight arrays. */
-const tables = new Int32Array(8 * 256);
-for (let byte = 0; byte < 256; byte++) {
-  let crc = byte;
-  for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ POLYNOMIAL : crc >>> 1;
-  tables[byte] = crc;
-}
-for (let at = 256; at < tables.length; at++) {
-  const crc = tables[at - 256] as number;
-  tables[at] = (crc >>> 8) ^ (tables[crc & 0xff] as number);
-}
-
-/**
- * Returns the CRC-32C of `bytes[from, to)` as an unsigned 32-bit number. To checksum data in
- * chunks, pass the result for the preceding bytes as `seed`.
- */
-export function crc32c(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length): number {
-  const rest = to - from < FOLDED_BYTES_MIN ? null : foldForCrc(bytes, ~seed, from, to);
-  if (rest === null) return ~crcByTable(bytes, ~seed, from, to) >>> 0;
-  return ~crcByTable(rest.bytes, 0, 0, rest.length) >>> 0;
-}
-
-/**
- * Returns the CRC-32C of `view[from, to)` as a signed number, and in the same pass moves those
- * bytes `shift` places towards the start. It is meant for many short ranges of one buffer.
- */
-export function crc32cMoving(
-  view: DataView,
-  seed: number,
-  from: number,
-  to: number,
-  shift: number,
-): number {
-  const table = tables;
-  let crc = ~seed;
-  let i = from;
-  for (; i + 8 <= to; i += 8) {
-    const first = view.getInt32(i, true);
-    const high = view.getInt32(i + 4, true);
-    view.setInt32(i - shift, first, true);
-    view.setInt32(i - shift + 4, high, true);
-    const low = crc ^ first;
-    crc =
-      (table[0x700 + (low & 0xff)] as number) ^
-      (table[0x600 + ((low >>> 8) & 0xff)] as number) ^
-      (table[0x500 + ((low >>> 16) & 0xff)] as number) ^
-      (table[0x400 + (low >>> 24)] as number) ^
-      (table[0x300 + (high & 0xff)] as number) ^
-      (table[0x200 + ((high >>> 8) & 0xff)] as number) ^
-      (table[0x100 + ((high >>> 16) & 0xff)] as number) ^
-      (table[high >>> 24] as number);
-  }
-  for (; i < to; i++) {
-    const byte = view.getUint8(i);
-    view.setUint8(i - shift, byte);
-    crc = (crc >>> 8) ^ (table[(crc ^ byte) & 0xff] as number);
-  }
-  return ~crc;
-}
-
-/** Feeds `bytes[from, to)` into the CRC register using the tables, and returns the new value. */
-function crcByTable(bytes: Uint8Array, register: number, from: number, to: number): number {
-  const table = tables;
-  const wholeEnd = to - ((to - from) & 7);
-  let crc = register;
-  let i = from;
-  // The casts are safe because every index is in bounds.
-  for (; i < wholeEnd; i += 8) {
-    const low =
-      crc ^
-      ((bytes[i] as number) |
-        ((bytes[i + 1] as number) << 8) |
-        ((bytes[i + 2] as number) << 16) |
-        ((bytes[i + 3] as number) << 24));
-    crc =
-      (table[0x700 + (low & 0xff)] as number) ^
-      (table[0x600 + ((low >>> 8) & 0xff)] as number) ^
-      (table[0x500 + ((low >>> 16) & 0xff)] as number) ^
-      (table[0x400 + (low >>> 24)] as number) ^
-      (table[0x300 + (bytes[i + 4] as number)] as number) ^
-      (table[0x200 + (bytes[i + 5] as number)] as number) ^
-      (table[0x100 + (bytes[i + 6] as number)] as number) ^
-      (table[bytes[i + 7] as number] as number);
-  }
-  if (i + 4 <= to) {
-    crc =
-      (table[0x300 + ((crc ^ (bytes[i] as number)) & 0xff)] as number) ^
-      (table[0x200 + (((crc >>> 8) ^ (bytes[i + 1] as number)) & 0xff)] as number) ^
-      (table[0x100 + (((crc >>> 16) ^ (bytes[i + 2] as number)) & 0xff)] as number) ^
-      (table[(crc >>> 24) ^ (bytes[i + 3] as number)] as number);
-    i += 4;
-  }
-  for (; i < to; i++) crc = (crc >>> 8) ^ (table[(crc ^ (bytes[i] as number)) & 0xff] as number);
-  return crc;
 }

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { crc32c } from './bytes.ts';
+import { crc32c } from './crc32c.ts';
 
 it('crc32c returns the known checksums of test vectors', () => {
   expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283);

@@ -1,5 +1,9 @@
 /** Finds the name that a user has mistyped. */
 
+import { distance } from 'fastest-levenshtein';
+
+export { distance };
+
 /** The largest edit distance that counts as a typo. Swapping two letters takes two edits. */
 export const DISTANCE_MAX = 2;
 
@@ -19,18 +23,4 @@ function nearestTo(typed: string, names: readonly string[]): string | undefined 
 export function suggestFlag(typed: string, names: readonly string[]): string {
   const meant = nearestTo(typed, names);
   return meant === undefined ? '' : `\nDid you mean --${meant}?`;
-}
-
-/** Returns the Levenshtein distance. */
-export function distance(a: string, b: string): number {
-  let row = Array.from({ length: b.length + 1 }, (_, j) => j);
-  for (let i = 1; i <= a.length; i++) {
-    const next = [i];
-    for (let j = 1; j <= b.length; j++) {
-      const replaced = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1);
-      next.push(Math.min(replaced, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
-    }
-    row = next;
-  }
-  return row[b.length] ?? 0;
 }

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
 import { EMPTY_HASH } from '../mvcc/hash.ts';

@@ -3,7 +3,7 @@
  * a `raftpb.Snapshot` wrapped in a `snappb.Snapshot`.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import { decodeSnapshot, encodeSnapshot } from './raftpb.ts';

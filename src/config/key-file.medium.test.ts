@@ -14,6 +14,43 @@ function read(content: string | Buffer) {
   return readKeyFile(path);
 }
 
+/** Makes a file so large that `JSON.parse` reads it, if it has the form of an export. */
+const PADDING = '\n'.repeat(70_000);
+
+it.each(Object.entries(SAVED_AS))('a large key file can be saved with %s', (_, save) => {
+  const pairs = Object.entries({ é: 'a", "b": "c', bytes: Buffer.of(255) });
+  const lines = ['"é": "a\\", \\"b\\": \\"c"', '"bytes": {"base64":"/w=="}'];
+  expect(read(save(lines.join('\n') + PADDING))).toEqual(pairs);
+  expect(read(save(`{\n${lines.join(',\n')}\n}${PADDING}`))).toEqual(pairs);
+});
+
+it.each([
+  ['"b": 1.10', 'line 2: the value of b must be text'],
+  ['"b": ["c"]', 'line 2: a value must be text, not a mapping or list'],
+  ['"\\u0061": "2"', 'line 2: the key a appears twice'],
+  ['"b": {"base64": "AA==", "base64": "AQ=="}', 'line 2: a field appears twice'],
+  ['"b": "2" "c": "3"', 'line 2: expected "key": "value"'],
+  ['"b" "c": "3"', 'line 1: expected "key": "value"'],
+  ['"b": {"base64": "AA=="', 'line 2: expected "key": "value"'],
+])('a large JSON key file is refused for the entry %s', (entry, cause) => {
+  expect(() => read(`{"a": "1",\n${entry}}${PADDING}`)).toThrow(`${path}: ${cause}`);
+});
+
+it.each(['"', '\\'])('a key file can have a value of millions of %s characters', (character) => {
+  const value = character.repeat(8_000_000);
+  expect(read(JSON.stringify({ a: value }))[0]?.[1] === value).toBe(true);
+});
+
+it('a large exported YAML file is refused for a duplicate key', () => {
+  expect(() => read(`"a": "1"\n? "a"\n: "2"${PADDING}`)).toThrow('line 2: the key a appears twice');
+});
+
+it('a key file can contain the replacement character, but no invalid UTF-16', () => {
+  expect(read('a: \ufffd')).toEqual([['a', '\ufffd']]);
+  expect(() => read(Buffer.from('\ufeffa: \ud800', 'utf16le'))).toThrow('save the file as UTF-8');
+  expect(() => read(Buffer.from('a: b', 'utf16le'))).toThrow('save the file as UTF-8');
+});
+
 it.each(Object.entries(SAVED_AS))('the key file parser reads a file saved with %s', (_, save) => {
   const pairs = Object.entries({ é: 'a\u00a0b', bytes: Buffer.of(255) });
   expect(read(save('é: a\u00a0b\nbytes:\n  base64: /w==\n'))).toEqual(pairs);
@@ -24,7 +61,8 @@ it('the key file parser keeps the spelling and order of keys', () => {
   const keys = ['010', '10', '2', '1.10', '1e3', '0x1F', 'True', 'null', '~', '<<', '__proto__'];
   const pairs = keys.map((key) => [key, 'v']);
   expect(read(keys.map((key) => `${key}: v\n`).join(''))).toEqual(pairs);
-  expect(read(`{${keys.map((key) => `"${key}": "v"`).join()}}`)).toEqual(pairs);
+  const json = `{${keys.map((key) => `"${key}": "v"`).join()}}`;
+  for (const text of [json, json + PADDING]) expect(read(text)).toEqual(pairs);
 });
 
 it.each([
@@ -78,8 +116,8 @@ it('a key file that exceeds the size limits is refused before it is parsed', () 
 });
 
 it.each([
-  ['a JSON array', `{"a":[${'1,'.repeat(500_000)}1]}`, 'expected "key": "value"; a value must be'],
-  ['JSON records', `{"a":[${'{"b":1},'.repeat(130_000)}1]}`, 'expected "key": "value"; a value'],
+  ['a JSON array', `{"a":[${'1,'.repeat(500_000)}1]}`, 'a value must be text'],
+  ['JSON records', `{"a":[${'{"b":1},'.repeat(130_000)}1]}`, 'a value must be text'],
   ['a YAML list', `a: [${'b,'.repeat(500_000)}]`, 'too many list items'],
   ['a YAML set', `{${'b,'.repeat(500_000)}}`, 'too many list items'],
   ['brackets', ']'.repeat(1_000_000), 'too many list items'],

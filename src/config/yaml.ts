@@ -1,6 +1,6 @@
 /**
- * The YAML reader for configuration, import and seed files. It refuses syntax errors, and typing
- * mistakes that are valid YAML with another meaning. Keys and numbers keep their spelling.
+ * The YAML reader for configuration, import and seed files. It refuses syntax errors, and pasted
+ * spaces and quotes that are valid YAML with another meaning. Keys and numbers keep their spelling.
  */
 
 import { createRequire } from 'node:module';
@@ -169,22 +169,10 @@ function lookalikeIn(text: string): string | null {
   return CURLY_QUOTE.test(text) ? 'typographic quotation mark; use straight quotes' : null;
 }
 
-/** Names the common mistakes directly; the parser's messages assume knowledge of the YAML spec. */
-function syntaxCause(text: string, { code, message, pos }: Yaml.YAMLError): string {
+/** The parser's message would not name a character that only looks like a space or a quote. */
+function syntaxCause(text: string, { message, pos }: Yaml.YAMLError): string {
   const [line = ''] = text.slice(pos[0]).split(/[\r\n]/, 1);
-  if (code === 'TAB_AS_INDENT') return 'a tab is used for indentation; use spaces';
-  if (code === 'TAG_RESOLVE_FAILED') return 'unknown YAML tag; quote text that starts with "!"';
-  if (line.startsWith('```')) return 'remove the Markdown code fence';
-  if (/^\s*\/[/*]/.test(line)) return 'comments start with #';
-  const lookalike = lookalikeIn(line);
-  if (lookalike !== null) return lookalike;
-  if (/^\s*[\w./-]+:(?!\/\/)\S/.test(line) && /^Implicit/.test(message)) {
-    return 'a space is missing after the colon';
-  }
-  if (code === 'BLOCK_AS_IMPLICIT_KEY') {
-    return 'the next line is indented too far, or this value contains ": " and needs quotes';
-  }
-  return /^Implicit/.test(message) ? 'expected "key: value"' : message.slice(0, 200);
+  return lookalikeIn(line) ?? message.slice(0, 200);
 }
 
 function codePoint(character: string): string {

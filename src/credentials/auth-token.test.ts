@@ -111,7 +111,11 @@ it("invalid --auth-token keys are rejected with etcd's error messages", () => {
     ['HS256', ['rsa.pub'], 'auth: missing key data'],
     ['HS256', ['empty'], 'auth: missing key data'],
     ['RS256', ['rsa.key', 'rsa2.pub'], "auth: public and private keys don't match"],
-    ['RS256', ['garbage'], 'invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key'],
+    [
+      'RS256',
+      ['garbage'],
+      'invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key: it has no BEGIN line; if it is DER, convert it with openssl',
+    ],
     [
       'RS256',
       ['ec.key'],

@@ -60,10 +60,9 @@ function faultOf(token: string): string {
   return warned.join('; ');
 }
 
-it('a JWT signing key can be read from a UTF-16 file', () => {
+it('a JWT signing key in a UTF-16 file is refused with the cure', () => {
   const saved = Buffer.from(`\ufeff${privatePem(ed)}`, 'utf16le');
-  const { signed } = tokens(openSigningKey('EdDSA', publicPem(ed), saved));
-  expect(signed.info(signed.assign('u', 7))).toEqual({ user: 'u', revision: 7 });
+  expect(() => openSigningKey('EdDSA', publicPem(ed), saved)).toThrow('save it as UTF-8');
 });
 
 it('a JWT is rejected if the key that signed it is commented out in the PEM file', () => {

@@ -22,7 +22,7 @@ import {
 import type { TokenInfo, TokenProvider } from '../auth/token-provider.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { readPem, writePem } from '../config/pem.ts';
+import { readPem, whyUnread, writePem } from '../config/pem.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import { goJson } from '../go-forms/json-text.ts';
 import type { Log } from '../log/log.ts';
@@ -444,7 +444,8 @@ function attempt(read: () => KeyObject | null): KeyObject | null {
 function firstBlock(pem: Buffer): Buffer {
   const [block] = readPem(pem).blocks;
   if (block === undefined) {
-    throw new SigningKeyError('invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key');
+    const problem = 'invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key';
+    throw new SigningKeyError(`${problem}: ${whyUnread(pem)}`);
   }
   return block.bytes;
 }

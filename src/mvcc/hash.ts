@@ -5,7 +5,7 @@
  */
 
 import { buckets } from '../base/buckets.ts';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
 import type { PackedRows } from '../base/packed-rows.ts';
 import type { Revision } from '../base/types.ts';

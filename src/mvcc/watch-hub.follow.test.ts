@@ -10,7 +10,8 @@ import { RowTable } from '../storage/rows.ts';
 import type { Event } from './event.ts';
 import { FROM_KEY } from './key-range.ts';
 import { KvStore } from './store.ts';
-import { type Watcher, WatchHub, type WatchSink } from './watch-hub.ts';
+import { WatchHub } from './watch-hub.ts';
+import type { Watcher, WatchSink } from './watcher.ts';
 
 const k = keyFromText;
 const NONE = '' as Key;

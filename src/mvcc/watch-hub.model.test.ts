@@ -13,7 +13,8 @@ import { seededRandom } from '../platform/random.ts';
 import type { Event } from './event.ts';
 import { FROM_KEY } from './key-range.ts';
 import { KvStore } from './store.ts';
-import { type Watcher, WatchHub, type WatchSink } from './watch-hub.ts';
+import { WatchHub } from './watch-hub.ts';
+import type { Watcher, WatchSink } from './watcher.ts';
 
 const KEYS = ['a', 'a\x00', 'ab', 'b', 'ba', 'c', '\xff'] as Key[];
 const ENDS = ['' as Key, '' as Key, FROM_KEY, ...KEYS];

@@ -4,7 +4,7 @@
  * sent only to a member's registered peer URL, so a request cannot direct them elsewhere.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { type Clock, pause, type Row } from '../base/ports.ts';
 import { withAnySignal } from '../base/signals.ts';
 import type { MemberId, RowKey } from '../base/types.ts';

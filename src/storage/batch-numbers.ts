@@ -9,7 +9,7 @@
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { corrupt } from './errors.ts';
 import { FILE_MODE } from './files.ts';
 import { type Logs, type Manifest, readLogs } from './leveldb-format/directory.ts';

@@ -3,7 +3,7 @@
  * before the commit, so the database accepts no more writes after a batch fails.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
 import type { RowWrite } from '../base/ports.ts';
 import { yieldToLoop } from '../platform/clock.ts';

@@ -1,6 +1,6 @@
 /** Reads the intact rows of a damaged backend directly from its files, which it never modifies. */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import type { RowKey } from '../base/types.ts';
 import { readNumberedLogs } from './batch-numbers.ts';
 import { compareWith, type Digest, type Digests, type KeyRange, shareOfRecord } from './digests.ts';

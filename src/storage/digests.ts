@@ -12,7 +12,7 @@
 
 import { must } from '../base/assert.ts';
 import { buckets } from '../base/buckets.ts';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
 import type { Row } from '../base/ports.ts';
 import { mixed } from '../base/write-sums.ts';

@@ -5,7 +5,7 @@
  */
 
 import { join } from 'node:path';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { STORAGE_FORMAT } from '../base/version.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { corrupt, EngineError } from './errors.ts';

@@ -3,7 +3,7 @@
  * and the state of the value files. The metadata changes in the same batch as the rows.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { Digests, decodeDigest, encodeContent, encodeDigest } from './digests.ts';
 import { corrupt } from './errors.ts';
 import type { Level } from './level.ts';

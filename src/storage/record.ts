@@ -5,7 +5,8 @@
  */
 
 import { buckets } from '../base/buckets.ts';
-import { copyBytes, crc32c, writeLatin1 } from '../base/bytes.ts';
+import { copyBytes, writeLatin1 } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import { decodeKeyState, encodeKeyValue } from '../codec/key-value.ts';

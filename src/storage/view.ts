@@ -6,8 +6,8 @@
  */
 
 import { bisect } from '../base/bisect.ts';
-import { crc32c, crc32cMoving } from '../base/bytes.ts';
 import { reusing } from '../base/copy-pool.ts';
+import { crc32c, crc32cMoving } from '../base/crc32c.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
 import type { Row, RowRange, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';

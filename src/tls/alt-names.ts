@@ -2,7 +2,7 @@
 
 import { isAscii } from 'node:buffer';
 import { isIP, isIPv6 } from 'node:net';
-import type { DerItem } from './x509.ts';
+import type { DerItem } from './der.ts';
 
 /** The DER tags of the alternative name types that Go supports. */
 export const NameTag = { EMAIL: 0x81, DNS: 0x82, URI: 0x86, IP: 0x87 } as const;

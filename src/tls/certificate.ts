@@ -3,12 +3,13 @@
  * messages. As in Go, the common name never counts as a host name.
  */
 
-import type { X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
 import { isIP, isIPv6 } from 'node:net';
 import { runInNewContext } from 'node:vm';
+import { writePem } from '../config/pem.ts';
 import { NameTag } from './alt-names.ts';
+import { DerError } from './der.ts';
 import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
-import { DerError } from './x509.ts';
 
 let realNow: (() => number) | undefined;
 
@@ -16,6 +17,11 @@ let realNow: (() => number) | undefined;
 export function realTimeMs(): number {
   realNow ??= runInNewContext('Date.now') as () => number;
   return realNow();
+}
+
+/** Safety: converts DER to PEM first, or Node could load a PEM block embedded in an extension. */
+export function loadCertificate(raw: Buffer): X509Certificate {
+  return new X509Certificate(writePem({ label: 'CERTIFICATE', bytes: raw }));
 }
 
 interface CertificateNames {

@@ -13,8 +13,8 @@ import {
 } from '../../test/support/certificates.ts';
 import { hostnameProblem } from './certificate.ts';
 import { chainProblem } from './chain.ts';
+import { der, derOid, Tag } from './der.ts';
 import { Trust } from './trust.ts';
-import { der, derOid, Tag } from './x509.ts';
 
 type Chain = Partial<Record<'root' | 'team' | 'leaf', CertificateOptions>>;
 

@@ -14,10 +14,10 @@ import {
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { FairQueue } from '../base/flow/fair-queue.ts';
 import { silentLog } from '../log/log.ts';
+import { der, Tag } from './der.ts';
 import { connectVerified } from './dial.ts';
 import { ServerTls } from './server-tls.ts';
 import { NO_TLS } from './tls-info.ts';
-import { der, Tag } from './x509.ts';
 
 const home = new Authority('home');
 const ordinary = home.issue();

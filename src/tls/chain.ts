@@ -6,6 +6,8 @@
  */
 
 import type { X509Certificate } from 'node:crypto';
+import { loadCertificate } from './certificate.ts';
+import { DerError } from './der.ts';
 import { oid } from './der-cursor.ts';
 import { timeProblem, UNKNOWN_AUTHORITY, VERIFY_FAILED } from './go-errors.ts';
 import { permitsNames } from './name-constraints.ts';
@@ -13,7 +15,6 @@ import { type ParsedCertificate, parseCertificate } from './parsed-certificate.t
 import { hasValidPolicies } from './policies.ts';
 import type { Presented } from './presented.ts';
 import type { Trust } from './trust.ts';
-import { DerError, loadCertificate } from './x509.ts';
 
 interface VerifyOptions {
   readonly trust: Trust;

@@ -136,7 +136,7 @@ describe('a peer dialled over TLS', () => {
     writeFileSync(authority.certFile, next.cert);
     expect(await dial(client)).toBeNull();
     writeFileSync(own.keyFile, next.key);
-    expect(await dial(client)).toBe('tls: private key does not match public key');
+    expect(await dial(client)).toContain('tls: private key does not match public key');
   });
 });
 

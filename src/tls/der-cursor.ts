@@ -1,6 +1,6 @@
 /** Reads DER one element at a time. As in Go, elements that are never read are not validated. */
 
-import { DerError, type DerItem, derOid, readItem, Tag } from './x509.ts';
+import { DerError, type DerItem, derOid, readItem, Tag } from './der.ts';
 
 /** Returns the DER encoding of a dotted object identifier, in hex. */
 export const oid = (dotted: string): string => derOid(dotted).toString('hex');

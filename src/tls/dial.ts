@@ -8,7 +8,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
 import { detached } from '../base/copy-pool.ts';
-import { normalizePem, readCaPem, readPem } from '../config/pem.ts';
+import { normalizePem, readPem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
@@ -130,22 +130,22 @@ function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number)
  * they must not lie in Node's Buffer pool.
  */
 export function withNormalPem(options: ConnectionOptions): ConnectionOptions {
-  const normal = (value: unknown, read: typeof readPem): unknown => {
-    if (Array.isArray(value)) return value.map((each) => normal(each, read));
-    if (typeof value === 'string') return detached(normalizePem(value, read));
+  const normal = (value: unknown): unknown => {
+    if (Array.isArray(value)) return value.map(normal);
+    if (typeof value === 'string') return detached(normalizePem(value));
     if (!ArrayBuffer.isView(value)) return value;
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength);
-    return detached(normalizePem(bytes, read));
+    return detached(normalizePem(bytes));
   };
   const entries = (['ca', 'cert', 'key', 'crl'] as const)
     .filter((name) => options[name])
-    .map((name) => [name, normal(options[name], name === 'ca' ? readCaPem : readPem)]);
+    .map((name) => [name, normal(options[name])]);
   return { ...options, ...Object.fromEntries(entries) };
 }
 
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {
   if (!ca) return null;
-  const blocks = [ca].flat().flatMap((each) => readCaPem(each).blocks);
+  const blocks = [ca].flat().flatMap((each) => readPem(each).blocks);
   // Our parser does not read these PEM types, so leave the verification to OpenSSL.
   if (blocks.some(({ label }) => /^(TRUSTED|X509) CERTIFICATE$/.test(label))) return null;
   return new Trust(certificatesIn(blocks));

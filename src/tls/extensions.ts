@@ -3,8 +3,8 @@
  */
 
 import { isKnownName, isValidAltName, isValidSubtree, NameTag } from './alt-names.ts';
+import { DerError, type DerItem, Tag } from './der.ts';
 import { DerCursor, oid } from './der-cursor.ts';
-import { DerError, type DerItem, Tag } from './x509.ts';
 
 export interface Extensions {
   readonly isCa: boolean;

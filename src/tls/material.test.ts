@@ -2,6 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import { createSecureContext } from 'node:tls';
 import { beforeEach, expect, it, vi } from 'vitest';
 import { Authority, ecKeys, extension, pem, rsaKeys } from '../../test/support/certificates.ts';
+import { SAVED_AS, UNREADABLE_PEM } from '../../test/support/saved-files.ts';
 import { Material } from './material.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
 
@@ -89,25 +90,37 @@ it('loading TLS files skips a certificate, key and CA that are commented out, wi
   );
 });
 
-it('loading TLS files warns that etcd would refuse a TRUSTED CERTIFICATE block or data after the DER', () => {
-  const expectWarning = (files: Parameters<typeof load>[0], error: string): void => {
-    log.warn.mockClear();
-    load(files)();
-    expect(log.warn.mock.calls).toEqual([
-      ['etcd would refuse these TLS files', { error: expect.stringContaining(error) }],
-    ]);
-  };
+it.each<readonly [string, ((text: string) => Buffer | string) | undefined]>([
+  ...UNREADABLE_PEM.map((form) => [form, SAVED_AS[form]] as const),
+  ['no line breaks', (text: string) => text.replaceAll('\n', ' ')],
+  ['no-break spaces', (text: string) => text.replaceAll(' ', '\u00a0')],
+])('a certificate or key saved with %s is refused with its name and the cure', (form, save) => {
+  const cure = form.startsWith('UTF') ? 'save it as UTF-8 without a BOM' : 'lines of their own';
+  const certFile = ca.file('saved.crt', save?.(good.cert) ?? '');
+  expect(load({ ...good, certFile })).toThrow(new RegExp(`input: .*saved.crt: .*${cure}`));
+  const keyFile = ca.file('saved.key', save?.(good.key) ?? '');
+  expect(load({ ...good, keyFile })).toThrow(new RegExp(`input: .*saved.key: .*${cure}`));
+});
+
+it('a BOM that hides the first certificate of a chain is named as the cause', () => {
+  const certFile = ca.file('chain.crt', `\ufeff${good.cert}${ca.cert}`);
+  expect(load({ ...good, certFile })).toThrow(/chain.crt: it has a BOM/);
+});
+
+it('loading TLS files refuses a TRUSTED CERTIFICATE block or data after the DER, as etcd does', () => {
+  const expectRefusal = (files: Parameters<typeof load>[0], error: string): void =>
+    expect(load(files)).toThrow(error);
   const certFile = ca.file('trusted', good.cert.replaceAll(' CERT', ' TRUSTED CERT'));
-  expectWarning({ ...good, certFile }, 'but one of the type TRUSTED CERTIFICATE');
+  expectRefusal({ ...good, certFile }, 'but one of the type TRUSTED CERTIFICATE');
   const padded = (label: string, der: Buffer): string =>
     ca.file('padded', pem(label, Buffer.concat([der, Buffer.from([0x30, 0])])));
   const { raw } = new X509Certificate(good.cert);
-  expectWarning({ ...good, certFile: padded('CERTIFICATE', raw) }, 'followed by other data');
+  expectRefusal({ ...good, certFile: padded('CERTIFICATE', raw) }, 'followed by other data');
   const keys = RSA_KEYS;
   const rsa = ca.issue({ keys });
   const keyFileOf = (type: 'pkcs1' | 'pkcs8'): string =>
     padded('RSA PRIVATE KEY', keys.privateKey.export({ type, format: 'der' }));
-  expectWarning({ ...rsa, keyFile: keyFileOf('pkcs1') }, 'followed by other data');
+  expectRefusal({ ...rsa, keyFile: keyFileOf('pkcs1') }, 'followed by other data');
   expect(load({ ...rsa, keyFile: keyFileOf('pkcs8') })).not.toThrow();
 });
 
@@ -146,6 +159,6 @@ it.each([
 ])('loading TLS files warns of a CA that %s', (_, content) => {
   load(good, ca.file('bundle', content))();
   expect(log.warn.mock.calls).toMatchObject([
-    ['unusable CA in trusted CA file', { error: expect.stringContaining('complete PEM block') }],
+    ['unusable CA in trusted CA file', { error: expect.stringMatching(/BEGIN|type CERTIFICATE/) }],
   ]);
 });

@@ -9,13 +9,14 @@
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
-import { normalizePem, type PemBlock, readCaPem, readPem } from '../config/pem.ts';
+import { type PemBlock, readPem, whyUnread } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
+import { loadCertificate } from './certificate.ts';
 import { openSslCiphers } from './cipher-suites.ts';
+import { readItem, sequenceOf, Tag } from './der.ts';
 import { fileError, weakness } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
 import { certificatesIn, systemTrust, Trust } from './trust.ts';
-import { loadCertificate, readItem, sequenceOf, Tag } from './x509.ts';
 
 /** A certificate, key or TLS setting is invalid. The message matches etcd's. */
 export class TlsError extends Error {
@@ -110,7 +111,7 @@ export class Material {
     this.#pair =
       this.#files[0] === ''
         ? null
-        : new FileBacked(this.#files, (read) => lenientKeyPair(this.#files, read, log));
+        : new FileBacked(this.#files, (read) => keyPair(this.#files, read, log));
     this.#caFile =
       info.trustedCaFile === ''
         ? null
@@ -190,68 +191,25 @@ export class Material {
   }
 }
 
-/**
- * Loads a key pair. Files that OpenSSL accepts and Go rejects only cause a warning, because earlier
- * releases loaded them.
- */
-function lenientKeyPair(
-  files: readonly [string, string],
-  contents: readonly Buffer[],
-  log: MaterialLog,
-): KeyPair {
-  try {
-    return keyPair(files, contents, log);
-  } catch (error) {
-    const rewritten = error instanceof RejectedFileError ? asOpenSslReads(contents) : null;
-    if (rewritten === null) throw error;
-    const pair = keyPair(files, rewritten, log);
-    log.warn('etcd would refuse these TLS files', { error: (error as Error).message });
-    return pair;
-  }
-}
-
-/**
- * Rewrites the certificate and key to the PEM blocks that OpenSSL would use. Returns `null` if
- * OpenSSL rejects either file.
- */
-function asOpenSslReads([certText = Buffer.alloc(0), keyText = Buffer.alloc(0)]: readonly Buffer[]):
-  | Buffer[]
-  | null {
-  const cert = normalizePem(certText);
-  const key = normalizePem(keyText);
-  if (openSslProblem({ cert }) !== null || openSslProblem({ key }) !== null) return null;
-  const [, ...issuers] = readPem(cert).blocks.filter(({ label }) =>
-    /^(TRUSTED |X509 )?CERTIFICATE$/.test(label),
-  );
-  const chain = [new X509Certificate(cert).toString(), ...certificatesIn(issuers)].join('\n');
-  try {
-    return [chain, createPrivateKey(key).export({ type: 'pkcs8', format: 'pem' })].map((text) =>
-      Buffer.from(text),
-    );
-  } catch {
-    return null;
-  }
-}
-
 function keyPair(
   [certFile, keyFile]: readonly [string, string],
   [cert, key]: readonly Buffer[],
   log: MaterialLog,
 ): KeyPair {
-  const certBlocks = readPem(cert ?? '').blocks;
+  const { blocks: certBlocks, damaged } = readPem(cert ?? '');
   const keyBlocks = readPem(key ?? '').blocks;
   if (certBlocks.length === 0) {
-    throw new TlsError('tls: failed to find any PEM data in certificate input');
+    throw noPemData('certificate', certFile, cert);
   }
   if (keyBlocks.length === 0) {
-    throw new TlsError('tls: failed to find any PEM data in key input');
+    throw noPemData('key', keyFile, key);
   }
   // Select the PEM blocks by Go's rules. OpenSSL would accept other labels, and use a later key.
   const chain = certificatesIn(certBlocks);
   const certPem = chain.map((pem) => `${pem}\n`).join('');
   const certProblem = chainFileProblem(certPem, certBlocks);
   if (certProblem !== null) {
-    const reason = weakness(certProblem) ?? `${certProblem}; it must be a PEM certificate chain`;
+    const reason = weakness(certProblem) ?? `${certProblem}; ${CHAIN_CURE}`;
     throw new RejectedFileError(`cannot use the certificate file ${certFile}: ${reason}`);
   }
   const privateKey = privateKeyIn(keyBlocks);
@@ -265,7 +223,9 @@ function keyPair(
   }
   // OpenSSL would accept a key of a different type than the certificate, and fail every handshake.
   if (!new X509Certificate(certPem).checkPrivateKey(privateKey)) {
-    throw new TlsError('tls: private key does not match public key');
+    const cause =
+      damaged.length > 0 ? whyUnread(cert ?? '') : `${keyFile} is for another certificate`;
+    throw new TlsError(`tls: private key does not match public key: ${certFile}: ${cause}`);
   }
   // As in etcd, a malformed or weakly signed certificate still loads. Warn, because peers will not
   // say why they reject it.
@@ -280,6 +240,11 @@ function keyPair(
   return { cert: certPem, key: keyPem };
 }
 
+function noPemData(what: string, path: string, content: Buffer | string = ''): TlsError {
+  const problem = `tls: failed to find any PEM data in ${what} input`;
+  return new TlsError(`${problem}: ${path}: ${whyUnread(content)}`);
+}
+
 function chainFileProblem(chain: string, blocks: readonly PemBlock[]): string | null {
   const leaf = blocks.find(({ label }) => label === 'CERTIFICATE');
   if (leaf === undefined) return lacks('CERTIFICATE', blocks);
@@ -289,7 +254,9 @@ function chainFileProblem(chain: string, blocks: readonly PemBlock[]): string | 
   return isExact ? null : 'the first certificate is followed by other data in its block';
 }
 
-const KEY_KINDS = 'it must be an RSA, ECDSA or Ed25519 private key in PEM';
+const CHAIN_CURE = 'it must be a PEM certificate chain, as `openssl x509` writes it';
+const KEY_KINDS =
+  'it must be an RSA, ECDSA or Ed25519 private key in PEM, as `openssl pkey` writes it';
 
 /** Returns the first private key or an error message. As in Go, every format is tried. */
 function privateKeyIn(blocks: readonly PemBlock[]): KeyObject | string {
@@ -336,7 +303,7 @@ export function openSslProblem(options: SecureContextOptions): string | null {
  * trusts no certificate.
  */
 function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog): Trust {
-  const { blocks, damaged } = readCaPem(file ?? '');
+  const { blocks, damaged } = readPem(file ?? '');
   const pems = certificatesIn(blocks);
   const trust = new Trust(pems);
   for (const pem of trust.pems) {
@@ -371,7 +338,8 @@ function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog):
   const labels = [...blocks.map(({ label }) => label), ...damaged];
   const begun = labels.filter((label) => /(CERTIFICATE|PKCS7)$/.test(label)).length;
   if (pems.length < Math.max(1, begun)) {
-    warn('', 'each CA must be a complete PEM block of the type CERTIFICATE, and not indented');
+    const isUnread = blocks.length === 0 || damaged.length > 0;
+    warn('', isUnread ? whyUnread(file ?? '') : 'each CA must be a block of the type CERTIFICATE');
   }
   return trust;
 }

@@ -4,8 +4,8 @@
 
 import { isIP } from 'node:net';
 import { isDomain, mailboxOf, NameTag, uriHost } from './alt-names.ts';
+import type { DerItem } from './der.ts';
 import type { ParsedCertificate } from './parsed-certificate.ts';
-import type { DerItem } from './x509.ts';
 
 export function permitsNames(ca: ParsedCertificate, { altNames }: ParsedCertificate): boolean {
   const { permitted, excluded } = ca;

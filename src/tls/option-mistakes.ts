@@ -88,8 +88,7 @@ function holds(value: unknown, label: RegExp): boolean {
 
 function lacks(option: string, value: unknown, what: string): string {
   const [other] = labelsIn(value);
-  const more = option === 'ca' ? ', and do not indent a CA' : '';
   return other === undefined
-    ? `tls.${option} holds no ${what} in PEM: pass the contents of a PEM file, not its path${more}`
+    ? `tls.${option} holds no ${what} in PEM: pass the contents of a PEM file, not its path, without indentation or a BOM`
     : `tls.${option} holds no ${what}, but a PEM block of the type ${other}`;
 }

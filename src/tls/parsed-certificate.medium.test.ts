@@ -1,8 +1,8 @@
 import { X509Certificate } from 'node:crypto';
 import { expect, it } from 'vitest';
 import { Authority, rsaKeys, Usage } from '../../test/support/certificates.ts';
+import { DerError } from './der.ts';
 import { parseCertificate } from './parsed-certificate.ts';
-import { DerError } from './x509.ts';
 
 it('parsing a certificate throws nothing but DerError, whichever byte is corrupted', () => {
   const keys = rsaKeys(1024);

@@ -1,9 +1,9 @@
 /** Parses the certificate fields that chain verification needs, by Go's rules. */
 
 import { isAscii, isUtf8 } from 'node:buffer';
+import { DerError, type DerItem, readDer, sequenceOf, Tag } from './der.ts';
 import { DerCursor, oid } from './der-cursor.ts';
 import { type Extensions, NO_EXTENSIONS, readExtensions } from './extensions.ts';
-import { DerError, type DerItem, readDer, sequenceOf, Tag } from './x509.ts';
 
 export interface ParsedCertificate extends Extensions {
   readonly raw: Buffer;

@@ -12,9 +12,9 @@ import { connect as connectPlain, type NetConnectOpts, type Socket } from 'node:
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, connect, type TLSSocket, type TLSSocketOptions } from 'node:tls';
 import { AcceptedSocket } from './accepted-socket.ts';
+import { loadCertificate } from './certificate.ts';
 import { HandshakeRecording } from './handshake-recording.ts';
 import { tapped } from './tapped-socket.ts';
-import { loadCertificate } from './x509.ts';
 
 /**
  * The peer's certificates, leaf first. Safety: the handshake proves only that the peer holds the

@@ -2,7 +2,7 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { commonNameOf, hostnameProblem, namesOf } from './certificate.ts';
 import { unknownSuite } from './cipher-suites.ts';
-import { makeSelfSigned } from './x509.ts';
+import { makeSelfSigned } from './issue.ts';
 
 const NOW = Date.UTC(2026, 10, 21, 12);
 

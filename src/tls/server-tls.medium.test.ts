@@ -5,7 +5,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { Authority, extension, Usage } from '../../test/support/certificates.ts';
-import { SAVED_AS } from '../../test/support/saved-files.ts';
+import { SAVED_AS, UNREADABLE_PEM } from '../../test/support/saved-files.ts';
 import {
   accepted,
   answer,
@@ -28,10 +28,10 @@ import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts'
 import { FairQueue } from '../base/flow/fair-queue.ts';
 import { limits } from '../base/limits.ts';
 import { silentLog } from '../log/log.ts';
+import { der, Tag } from './der.ts';
 import { Material } from './material.ts';
 import { thisNode } from './presented.ts';
 import { type Protocols, ServerTls } from './server-tls.ts';
-import { der, Tag } from './x509.ts';
 
 it('the TLS server closes only the affected connection if certificate verification throws', async () => {
   const now = vi.fn(Date.now).mockImplementationOnce(() => {
@@ -527,7 +527,7 @@ describe("the server's TLS files", () => {
     const other = authority.issue();
     writeFileSync(own.certFile, other.cert);
     expect(await answer(cert)).not.toContain('hello');
-    const error = 'tls: private key does not match public key';
+    const error = expect.stringContaining('tls: private key does not match public key');
     expect(lines[0]).toMatchObject({
       level: 'warn',
       msg: 'failed to create peer certificate',
@@ -564,21 +564,17 @@ describe("the server's TLS files", () => {
   });
 });
 
-it.each(
-  Object.entries({
-    ...SAVED_AS,
-    'no line breaks': (text: string) => text.replaceAll('\n', ' '),
-    'no-break spaces': (text: string) => text.replaceAll(' ', '\u00a0'),
-  }),
-)('the TLS server reads PEM files saved with %s', async (form, save) => {
-  const client = authority.issue({ commonName: 'alice' });
-  const caFiles = form === 'indented text' ? [] : [authority.certFile];
-  for (const path of [own.certFile, own.keyFile, ...caFiles]) {
-    writeFileSync(path, save(readFileSync(path, 'utf8')));
-  }
-  await serve({ info: { clientCertAuth: true } });
-  expect(await answer(client)).toBe('hello alice');
-});
+it.each(Object.entries(SAVED_AS).filter(([form]) => !UNREADABLE_PEM.includes(form)))(
+  'the TLS server reads PEM files saved with %s',
+  async (_, save) => {
+    const client = authority.issue({ commonName: 'alice' });
+    for (const path of [own.certFile, own.keyFile, authority.certFile]) {
+      writeFileSync(path, save(readFileSync(path, 'utf8')));
+    }
+    await serve({ info: { clientCertAuth: true } });
+    expect(await answer(client)).toBe('hello alice');
+  },
+);
 
 it.each([' ', '\t', '\u00a0'])('a CA that is indented by %j is retired', async (indent) => {
   const retired = new Authority('retired');

@@ -23,8 +23,8 @@ import {
   server,
 } from '../../test/support/tls-server.ts';
 import { sourceProblem } from './certificate.ts';
+import { der, Tag } from './der.ts';
 import { thisNode } from './presented.ts';
-import { der, Tag } from './x509.ts';
 
 it.each([true, false])(
   'a client needs a current certificate for clients from a trusted CA (Node leak workaround on: %s)',

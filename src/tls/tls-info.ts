@@ -10,7 +10,7 @@ import type { Settings } from '../config/flags.ts';
 import { splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
 import { commonNameOf, hostnameProblem } from './certificate.ts';
-import { makeSelfSigned } from './x509.ts';
+import { makeSelfSigned } from './issue.ts';
 
 export interface TlsInfo {
   readonly certFile: string;

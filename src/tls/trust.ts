@@ -4,10 +4,10 @@ import { X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import tls from 'node:tls';
-import { type PemBlock, readCaPem, readPem, writePem } from '../config/pem.ts';
-import { realTimeMs } from './certificate.ts';
+import { type PemBlock, readPem, writePem } from '../config/pem.ts';
+import { loadCertificate, realTimeMs } from './certificate.ts';
+import { DerError } from './der.ts';
 import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
-import { DerError, loadCertificate } from './x509.ts';
 
 interface Parsed {
   readonly certificates: ParsedCertificate[];
@@ -139,7 +139,7 @@ function filesOf(directory: string): readonly string[] {
 /** A file's certificates. As in Go, unreadable files and blocks with headers are skipped. */
 export function bundledCertificates(path: string): readonly string[] {
   try {
-    return certificatesIn(readCaPem(readFileSync(path)).blocks.filter(({ headers }) => !headers));
+    return certificatesIn(readPem(readFileSync(path)).blocks.filter(({ headers }) => !headers));
   } catch {
     return [];
   }

@@ -15,7 +15,8 @@
  */
 
 import { assert } from '../base/assert.ts';
-import { crc32c, writeU32LE } from '../base/bytes.ts';
+import { writeU32LE } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import {

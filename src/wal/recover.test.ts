@@ -1,7 +1,7 @@
 // Segments that are put together record by record, and what each reader of the WAL makes of them.
 
 import { describe, expect, test } from 'vitest';
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
 import { encodeEntry, encodeHardState } from '../codec/raftpb.ts';

@@ -3,7 +3,7 @@
  * it can run beside a serving member, and it accepts no torn tail.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import type { Disk } from '../base/ports.ts';
 import { DecodeError } from '../codec/wire.ts';
 import {

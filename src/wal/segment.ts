@@ -6,8 +6,8 @@
  */
 
 import { assert, must } from '../base/assert.ts';
-import { crc32c } from '../base/bytes.ts';
 import { detached } from '../base/copy-pool.ts';
+import { crc32c } from '../base/crc32c.ts';
 import type { Index } from '../base/types.ts';
 import { decodeEntry, decodeHardState, encodeHardState } from '../codec/raftpb.ts';
 import { decodeWalSnapshot } from '../codec/walpb.ts';

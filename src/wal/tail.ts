@@ -16,7 +16,7 @@
  * lost a sector of the last write but kept two whole frames after that sector.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { DecodeError } from '../codec/wire.ts';
 import {
   type AppendMark,

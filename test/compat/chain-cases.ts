@@ -1,7 +1,7 @@
 // Seeded certificate chains, valid and not: what is trusted, presented and revoked.
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
+import { der, derInteger, derOid, Tag } from '../../src/tls/der.ts';
 import { WRONG_ISSUER } from '../../src/tls/go-errors.ts';
-import { der, derInteger, derOid, Tag } from '../../src/tls/x509.ts';
 import {
   Authority,
   type AuthorityOptions,

@@ -1,6 +1,7 @@
 // Seeded chains of a fixed shape, in which names, constraints and policies vary or are malformed.
+
+import { der, derOid, Tag } from '../../src/tls/der.ts';
 import { MALFORMED_EXTENSION } from '../../src/tls/go-errors.ts';
-import { der, derOid, Tag } from '../../src/tls/x509.ts';
 import { Authority, extension, nameOf, Usage } from '../support/certificates.ts';
 import { bits, type ChainCase, network, number, sequence, text } from './chain-cases.ts';
 import type { Prng } from './random.ts';

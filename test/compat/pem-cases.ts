@@ -87,10 +87,7 @@ const EDITS: Readonly<Record<string, Edit>> = {
   'the DER cut short': (block) => withBytes(block, (bytes) => bytes.subarray(0, -1)),
 };
 
-/** An indented marker, or two markers on one line: the manual lists these as accepted. */
-const LISTED_FORM = /^[ \t]+-----(BEGIN|END) |^-----(BEGIN|END) .*-----(BEGIN|END) /m;
-
-/** The blocks in their order, some of them edited. The text is in none of the listed encodings. */
+/** The blocks in their order, some of them edited. */
 export function pemFile(random: Prng, blocks: readonly string[], editPercent: number): PemFile {
   const steps: string[] = [];
   const pieces = blocks.map((block, i) => {
@@ -103,9 +100,5 @@ export function pemFile(random: Prng, blocks: readonly string[], editPercent: nu
     return (random.chance(25) ? random.pick(BETWEEN) : '') + edited;
   });
   const text = pieces.join('');
-  // A zero among the first two bytes would make it UTF-16.
-  if (LISTED_FORM.test(text) || text.slice(0, 2).includes('\0')) {
-    return pemFile(random, blocks, editPercent);
-  }
   return { text, story: steps.join(', ') };
 }

@@ -1,6 +1,5 @@
-// Seeded CA, certificate and key files, read by this project and by etcd's TLS code. We get some of
-// them in an encoding that docs/operating/security.md lists, which must not change what they hold. SEED chooses
-// other files, and OPS is their number.
+// Seeded CA, certificate and key files, read by this project and by etcd's TLS code. Some are
+// saved in another encoding. SEED chooses other files, and OPS is their number.
 import { execFile } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
@@ -50,15 +49,11 @@ const leaves = [ecKeys(), ecKeys(), rsaKeys(2048), generateKeyPairSync('ed25519'
 });
 
 function saved(name: string, { text, story }: PemFile) {
-  const [form, save] = random.chance(30) ? random.pick(Object.entries(SAVED_AS)) : ['', undefined];
-  // Blank lines end a block's headers, in Go too.
-  const isSame = save === undefined || (form === 'blank lines' && text.includes(':'));
-  const [go, ours] = [join(folder, name), join(folder, isSame ? name : `${name}.saved`)];
-  const bytes = isSame ? Buffer.from(text) : save(text);
-  // Indentation retires a CA in both programs.
-  writeFileSync(go, form === 'indented text' && name.endsWith('.ca') ? bytes : text);
-  if (!isSame) writeFileSync(ours, bytes);
-  return { go, ours, bytes, story: `${name} ${isSame ? '' : form} (${story})` };
+  const [form, save] = random.chance(15) ? random.pick(Object.entries(SAVED_AS)) : ['', undefined];
+  const path = join(folder, name);
+  const bytes = save?.(text) ?? Buffer.from(text);
+  writeFileSync(path, bytes);
+  return { path, bytes, story: `${name} ${form} (${story})` };
 }
 
 const cases = Array.from({ length: CASES }, (_, i) => {
@@ -79,7 +74,7 @@ let compared: ((typeof cases)[number] & { readonly go: GoResult })[] = [];
 
 beforeAll(async () => {
   const list = join(folder, 'cases.json');
-  const paths = cases.map(({ ca, cert, key }) => ({ ca: ca.go, cert: cert.go, key: key.go }));
+  const paths = cases.map(({ ca, cert, key }) => ({ ca: ca.path, cert: cert.path, key: key.path }));
   writeFileSync(list, JSON.stringify(paths));
   const options = { maxBuffer: 1 << 28, timeout: 120_000 };
   const { stdout } = await promisify(execFile)(await pemFilesProgram(), [list], options);
@@ -91,14 +86,8 @@ afterAll(() => rmSync(folder, { recursive: true }));
 
 /** Returns `null` if a member would not start with these files. */
 function contextOf(files: Partial<TlsInfo>): SecureContext | null {
-  let isRefused = false;
-  // Row T11: a pair that only OpenSSL loads causes this warning.
-  const warn = (msg: string): void => {
-    isRefused ||= msg === 'etcd would refuse these TLS files';
-  };
   try {
-    const context = new Material({ ...NO_TLS, ...files }, 'server', { info() {}, warn }).context();
-    return isRefused ? null : context;
+    return new Material({ ...NO_TLS, ...files }, 'server', { info() {}, warn() {} }).context();
   } catch (error) {
     if (error instanceof TlsError) return null;
     throw error;
@@ -129,7 +118,7 @@ const hasAll = (subjects: unknown): boolean => String(subjects).split(',').lengt
 // skip a CA under another label, which etcd trusts.
 it('the server trusts the same CAs from a CA file as etcd does', () => {
   const outcomes = compared.flatMap(({ ca, go }) => {
-    const context = contextOf({ trustedCaFile: ca.ours });
+    const context = contextOf({ trustedCaFile: ca.path });
     if (context === null && go.trusted === null) return [];
     expect(go.trusted ?? go.labeled).toEqual(expect.arrayContaining([...go.labeled]));
     const ours = context && subjectsOf(trustOf(context));
@@ -140,7 +129,7 @@ it('the server trusts the same CAs from a CA file as etcd does', () => {
 
 it("the same CAs from the system's CA bundle are trusted as in Go", () => {
   const outcomes = compared.map(({ ca, go }) => {
-    const ours = subjectsOf(new Trust(bundledCertificates(ca.ours)));
+    const ours = subjectsOf(new Trust(bundledCertificates(ca.path)));
     return { story: ca.story, go: sorted(go.system), ours };
   });
   expectAgreement(outcomes, hasAll);
@@ -206,7 +195,7 @@ it('the server presents the same chain as etcd, and refuses the same certificate
     if (go.chain?.some((raw) => !intact.includes(raw))) continue;
     // Row T11: Go and OpenSSL make different checks of the numbers within a key.
     if (readPem(key.bytes).blocks.some(hasOtherNumbers)) continue;
-    context = contextOf({ certFile: cert.ours, keyFile: key.ours, trustedCaFile });
+    context = contextOf({ certFile: cert.path, keyFile: key.path, trustedCaFile });
     const ours = context && (await presentedTo(connect({ ...address, rejectUnauthorized: false })));
     outcomes.push({ story: `${cert.story} with ${key.story}`, go: go.chain, ours });
   }

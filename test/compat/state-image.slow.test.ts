@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { crc32c } from '../../src/base/bytes.ts';
+import { crc32c } from '../../src/base/crc32c.ts';
 import type { LeaseId, MemberId } from '../../src/base/types.ts';
 import { BboltReader } from '../../src/bbolt/reader.ts';
 import { encodeSnapshot } from '../../src/codec/raftpb.ts';

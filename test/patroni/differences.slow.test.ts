@@ -23,7 +23,7 @@ import {
   ENV_FILE,
   writeNodeFiles,
 } from '../../src/lab/sandbox/node-files.ts';
-import { makeAuthority } from '../../src/tls/x509.ts';
+import { makeAuthority } from '../../src/tls/issue.ts';
 import { clusterOf, STEADY, trialOf } from '../support/lab-result.ts';
 import { A, filesWith, soundFile, withValues } from '../support/patroni-rules.ts';
 import { readByPyYaml, spellings } from './pyyaml.ts';

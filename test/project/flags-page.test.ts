@@ -23,7 +23,7 @@ that ask for v2 discovery or the v2 proxy [fail the start](compat.md#configurati
 
 ## Configuration file
 
-\`--config-file\` reads up to 1 MiB of YAML or JSON, in UTF-8 or UTF-16. With it, flags and variables are ignored.
+\`--config-file\` reads up to 1 MiB of YAML or JSON, in UTF-8, or in UTF-16 with a BOM. With it, flags and variables are ignored.
 A key is the name of its flag, as in \`data-dir: /var/lib/etcd\`, unless the tables below give another. A dot in a key stands for a nested block:
 
 \`\`\`yaml

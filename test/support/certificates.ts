@@ -17,7 +17,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { isIPv4 } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { der, derInteger, derOid, Tag } from '../../src/tls/x509.ts';
+import { der, derInteger, derOid, Tag } from '../../src/tls/der.ts';
 
 const DAY_MS = 86_400_000;
 const SIGNATURES: Readonly<Record<string, string>> = {

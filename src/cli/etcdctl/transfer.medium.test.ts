@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { runCommand } from '../../../test/support/command.ts';
-import { parseKeyFile } from '../../config/key-file.ts';
+import { readKeyFile } from '../../config/key-file.ts';
 import { type Etcd, startEtcd } from '../../index.ts';
 import { seededRandom } from '../../platform/random.ts';
 import { etcdctl } from './program.ts';
@@ -43,6 +43,12 @@ function randomData(seed: number): (fragmentsMin: number) => Buffer {
   return (fragmentsMin) => Buffer.concat(Array.from({ length: fragmentsMin + below(4) }, fragment));
 }
 
+/** Blank lines make a file large enough for `JSON.parse`, and a comment needs the YAML parser. */
+function expectBothParsersAgree(text: string): void {
+  const read = (content: string) => readKeyFile(saved(content, 'yaml'));
+  expect(read(text + '\n'.repeat(70_000))).toEqual(read(`# comment\n${text}`));
+}
+
 describe.each(['json', 'yaml'])('an export and import in %s format', (format) => {
   it.each([1, 2, 3])('reproduces a store of random keys and values (seed %i)', async (seed) => {
     await using source = await startEtcd();
@@ -57,9 +63,7 @@ describe.each(['json', 'yaml'])('an export and import in %s format', (format) =>
     expect(await contentOf(target)).toEqual(await contentOf(source));
     await using seeded = await startEtcd({ seed: saved(out, format) });
     expect(await contentOf(seeded)).toEqual(await contentOf(source));
-    // A comment sends the file through the YAML library instead of the fast path.
-    const parse = (text: string) => parseKeyFile({ name: 'keys', text });
-    expect(parse(`# comment\n${out}`)).toEqual(parse(out));
+    expectBothParsersAgree(out);
   });
 });
 
@@ -151,8 +155,7 @@ describe('keys with leases', () => {
       await target.advance(62_000);
       expect(await target.dump()).toEqual({ config: 'x' });
     }
-    const parse = (text: string) => parseKeyFile({ name: 'keys', text });
-    expect(parse(`# comment\n${out}`)).toEqual(parse(out));
+    expectBothParsersAgree(out);
   });
 
   it('keep their TTL in a seed from a snapshot', async () => {

@@ -9,11 +9,12 @@ import { Boundary } from '../../base/boundary.ts';
 import { parseCommandLine } from '../../config/command-line.ts';
 import { loadConfigText } from '../../config/file.ts';
 import type { Settings } from '../../config/flags.ts';
+import { readPem, whyUnread } from '../../config/pem.ts';
 import { compactionOf, effective, listenerProblem } from '../../config/start.ts';
 import { splitUrl } from '../../config/url.ts';
 import { silentLog } from '../../log/log.ts';
 import { openSecurity } from '../../member/security.ts';
-import { bundledCertificates } from '../../tls/trust.ts';
+import { certificatesIn } from '../../tls/trust.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { int } from '../commands/flags.ts';
 
@@ -80,9 +81,17 @@ function checkStart(config: Settings): void {
   ] as const) {
     if (!urls.some((url) => splitUrl(url).secure)) continue;
     open();
-    // A member starts with such a file, but admits no one.
-    if (caFile !== '' && bundledCertificates(caFile).length === 0) {
-      throw new Error(`${caFile} has no CA; one that is indented does not count`);
-    }
+    if (caFile !== '') checkAuthorities(caFile);
+  }
+}
+
+/** A member starts with a CA that it cannot read, but then refuses that CA's clients and peers. */
+function checkAuthorities(path: string): void {
+  const file = readFileSync(path);
+  const { blocks, damaged } = readPem(file);
+  if (certificatesIn(blocks).length === 0) throw new Error(`${path} has no CA: ${whyUnread(file)}`);
+  if (damaged.includes('CERTIFICATE')) {
+    const cure = 'To retire a CA, put # before its BEGIN line';
+    throw new Error(`${path} has a CA that does not count: ${whyUnread(file)}. ${cure}`);
   }
 }

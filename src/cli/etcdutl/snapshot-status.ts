@@ -4,7 +4,7 @@
  */
 
 import { buckets, keyInBucket, metaRows, rowKey } from '../../base/buckets.ts';
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import type { Row } from '../../base/ports.ts';
 import type { Key } from '../../base/types.ts';
 import { parseVersion } from '../../base/version.ts';

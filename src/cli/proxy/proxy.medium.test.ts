@@ -304,7 +304,7 @@ describe('grpc-proxy', () => {
     await expect(
       startProxy('grpc-proxy', ...flags, `--cert=${certFile}`, `--key=${keyFile}`),
     ).rejects.toThrow('non empty Common Name');
-    const saved = ca.file('utf-16', Buffer.from(`#${ca.issue().cert}${cert}`, 'utf16le'));
+    const saved = ca.file('renewed', `#${ca.issue().cert}${cert}`);
     await expect(
       startProxy('grpc-proxy', ...flags, `--cert=${saved}`, `--key=${keyFile}`),
     ).rejects.toThrow('non empty Common Name (root)');

@@ -32,7 +32,7 @@ const FATAL: [string, TlsOptions, string][] = [
   ['two paths', { cert: certFile, key: keyFile }, 'tls.cert holds no certificate in PEM: pass'],
   ['the path of a key', { cert, key: keyFile }, 'tls.key holds no private key in PEM: pass'],
   ['the path of a CA', { ca: authority.certFile }, 'tls.ca holds no certificate in PEM: pass'],
-  ['an indented CA', { ca: authority.cert.replace(/^/gm, ' ') }, 'path, and do not indent a CA'],
+  ['an indented CA', { ca: authority.cert.replace(/^/gm, ' ') }, 'without indentation'],
   ['a key as CA', { ca: [key] }, 'tls.ca holds no certificate, but a PEM block of the type'],
   ['a number as CA', { ca: 1 as never }, 'tls.ca holds no certificate'],
   ['another key', { cert, key: authority.issue().key }, 'tls.key is not the private key'],

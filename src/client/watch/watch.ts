@@ -1,6 +1,6 @@
 /** A watch as an async iterator of events: in revision order, each once, across reconnects. */
 
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import { bytesFromKey, type Key } from '../../base/types.ts';
 import { ClientError, CompactedError, RevisionRollbackError } from '../errors.ts';
 import { type KeyValue, pairOf, rangeOf, type Target, type Text } from '../kv/pairs.ts';

@@ -4,7 +4,7 @@
  */
 
 import { must } from '../../base/assert.ts';
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import { EtcdError } from '../../base/errors.ts';
 import { type Message, partsOf } from '../../base/message.ts';
 import type { Stop } from '../../base/ports.ts';

@@ -3,7 +3,7 @@
  * unnoticed until the row is read. The read then fails, and the engine reports the damage.
  */
 
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import { limits } from '../../base/limits.ts';
 import type { PackedRows } from '../../base/packed-rows.ts';
 import type {

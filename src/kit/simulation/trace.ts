@@ -1,6 +1,6 @@
 /** Records a run as a hash of all its events, and keeps its last lines and its counters. */
 
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 
 const LINES_KEPT = 4000;
 const FNV_PRIME = 0x0100_0193;

@@ -4,7 +4,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { programName } from '../../base/program-name.ts';
 import { systemClock } from '../../platform/clock.ts';
-import { makeAuthority, type PemPair } from '../../tls/x509.ts';
+import { makeAuthority, type PemPair } from '../../tls/issue.ts';
 
 const SCOPE = 'lab';
 /** The leader key's TTL in seconds. It is the shortest that Patroni allows. */

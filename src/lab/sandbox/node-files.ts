@@ -3,7 +3,7 @@
 import { symlinkSync } from 'node:fs';
 import { isAbsolute, join, resolve } from 'node:path';
 import { yaml } from '../../config/yaml.ts';
-import type { Authority } from '../../tls/x509.ts';
+import type { Authority } from '../../tls/issue.ts';
 import { commandsIn } from '../config/commands.ts';
 import { mappingAt, valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';

@@ -9,7 +9,7 @@
  */
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import type { Disk } from '../../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../../base/types.ts';
 import { decodeWalMetadata, type WalMetadata } from '../../codec/walpb.ts';

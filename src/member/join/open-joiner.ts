@@ -66,8 +66,8 @@ function tlsOf(config: Settings, log: Log): Pick<ConnectOptions, 'tls'> {
 
 function userOf({ extJoinUserFile: path }: Settings): ConnectOptions {
   if (path === '') return {};
-  const [, username, password] =
-    /^([^:\r\n]+):(.*)[\r\n]*$/.exec(readTextFile(path, MIB).text) ?? [];
+  const text = readTextFile(path, MIB).text.trim();
+  const [, username, password] = /^([^:\r\n]+):(.*)$/.exec(text) ?? [];
   if (username !== undefined && password !== undefined) return { username, password };
   throw new Error(`${path} must hold one line, USER:PASSWORD`);
 }

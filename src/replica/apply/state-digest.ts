@@ -7,7 +7,7 @@
  * from the WAL, the rebuilt state is verified against the recorded digest.
  */
 
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import type { RowWrite, StagedRows } from '../../base/ports.ts';
 import { hexId, type Index, type RowKey } from '../../base/types.ts';
 import type { Sums, WriteSums } from '../../base/write-sums.ts';

@@ -5,7 +5,7 @@
  */
 
 import { allBuckets, bucketRange, buckets, metaRows } from '../../base/buckets.ts';
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import type { Engine, EngineSnapshot } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { LoneReplica } from '../../../test/support/lone-replica.ts';
 import { MemoryRows } from '../../../test/support/memory-rows.ts';
 import { allBuckets, buckets, metaRows, rowKey } from '../../base/buckets.ts';
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import { errors } from '../../base/errors.ts';
 import type { RowWrite } from '../../base/ports.ts';
 import { hexId, type LeaseId, type MemberId, type RowKey } from '../../base/types.ts';

@@ -11,7 +11,7 @@ import {
   stateOf,
 } from '../../../test/support/follower.ts';
 import type { LoneReplica } from '../../../test/support/lone-replica.ts';
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import { EtcdError } from '../../base/errors.ts';
 import { keyFromText, type LeaseId, type MemberId, type RowKey } from '../../base/types.ts';
 import { BboltWriter } from '../../bbolt/writer.ts';

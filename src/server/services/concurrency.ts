@@ -42,7 +42,7 @@ import { type Behavior, ETCD_OUTCOMES } from '../../config/behavior.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import { bytesOf } from '../../mvcc/recent-events.ts';
-import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
+import type { Watcher, WatchSink } from '../../mvcc/watcher.ts';
 import type { View } from '../../replica/apply/state-machine.ts';
 import {
   type Access,

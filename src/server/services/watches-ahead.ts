@@ -8,7 +8,7 @@
 
 import { expectEtcdError } from '../../base/errors.ts';
 import { behaviorOf } from '../../config/behavior.ts';
-import type { Watcher } from '../../mvcc/watch-hub.ts';
+import type { Watcher } from '../../mvcc/watcher.ts';
 import type { ServiceContext } from './context.ts';
 
 export class WatchesAhead {

@@ -1,6 +1,6 @@
 /** The varints and checksums that all of LevelDB's files use, and the error for a damaged file. */
 
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 
 export function damaged(text: string): Error {
   return Object.assign(new Error(text), { code: 'LEVEL_CORRUPTION' });

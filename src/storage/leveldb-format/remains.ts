@@ -4,7 +4,7 @@
  * key may be lost.
  */
 
-import { crc32c } from '../../base/bytes.ts';
+import { crc32c } from '../../base/crc32c.ts';
 import { isCorrupt, readError } from '../errors.ts';
 import { isIntact } from '../record.ts';
 import { Decoder, TRAILER_BYTES } from './blocks.ts';

@@ -21,6 +21,7 @@ it.each([
   ['no such file or directory', ['--config-file=missing.yml']],
   ['no such file or directory', [...TLS, '--trusted-ca-file=missing.crt']],
   ['has no CA', [...TLS, `--trusted-ca-file=${ca.file('indented', ` ${ca.cert}`)}`]],
+  ['has a BOM', [...TLS, `--trusted-ca-file=${ca.file('bom', `\ufeff${ca.cert}${ca.cert}`)}`]],
   ['must be provided for client url', HTTPS],
   ['cannot listen on TLS', ['--listen-peer-urls=https://127.0.0.1:1']],
   ['unexpected TLS cipher suite', ['--cipher-suites=none']],

@@ -185,7 +185,7 @@ export const bootstrapSettings = {
       await using cluster = await startEtcd({ name: 'initial', auth: true, time: 'manual' });
       return await starts({ extJoin: cluster.clientUrls, time: 'manual' })(setting);
     },
-    [fileWith('root:root\n'), 'ok'],
+    [fileWith('\ufeffroot:root \r\n  \r\n'), 'ok'],
     [fileWith('root:wrong\n'), DENIED],
   ),
 } satisfies Partial<Table>;

@@ -8,7 +8,7 @@
  */
 
 import { metaRows } from '../../../base/buckets.ts';
-import { crc32c } from '../../../base/bytes.ts';
+import { crc32c } from '../../../base/crc32c.ts';
 import type { Row } from '../../../base/ports.ts';
 import type { RowKey } from '../../../base/types.ts';
 import { type Digest, Digests, decodeDigest, isWriteOnce } from '../../../storage/digests.ts';

@@ -3,7 +3,7 @@
  * because each record in it has a checksum of its own.
  */
 
-import { crc32c } from '../../../base/bytes.ts';
+import { crc32c } from '../../../base/crc32c.ts';
 import { BlockIndex, Decoder, TRAILER_BYTES } from '../../../storage/leveldb-format/blocks.ts';
 import { maskedSum } from '../../../storage/leveldb-format/encoding.ts';
 import { storedSum, undoBitFlip } from '../../../storage/leveldb-format/remains.ts';

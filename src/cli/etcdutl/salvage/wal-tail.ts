@@ -4,7 +4,7 @@
  */
 
 import { join } from 'node:path';
-import { crc32c } from '../../../base/bytes.ts';
+import { crc32c } from '../../../base/crc32c.ts';
 import type { Index, Term } from '../../../base/types.ts';
 import { decodeWalSnapshot } from '../../../codec/walpb.ts';
 import { DecodeError } from '../../../codec/wire.ts';

@@ -6,7 +6,7 @@ import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { systemClock } from '../../../platform/clock.ts';
-import { makeAuthority, type PemPair } from '../../../tls/x509.ts';
+import { makeAuthority, type PemPair } from '../../../tls/issue.ts';
 
 /** The users that the option `auth` creates before it enables authentication. */
 export interface AuthOptions {
