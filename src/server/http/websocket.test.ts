@@ -160,31 +160,28 @@ describe('a stream over WebSocket', () => {
   });
 
   it.each([
-    ['a short line as one frame', 3, 100, 1],
-    ['a line that may hold a shared value as one fragment per buffer', 3, 2000, 3],
-    ['a long line as one fragment per buffer', 256, 100, 256],
-    ['a line of too many buffers as one frame', 257, 100, 1],
-  ])('sends %s, without its line break', async (_name, count, bytes, frames) => {
-    const client = new Client('');
-    await eventually(() => client.received.includes('\r\n\r\n'));
-    const pieces = Array.from({ length: count }, (_, i) => `${i}`.padEnd(bytes, '.'));
-    sink.send(pieces.map((piece, i) => Buffer.from(i === count - 1 ? `${piece}\n` : piece)));
-    sink.end(null);
-    await eventually(() => client.frames.at(-4) === 0x88);
-    client.socket.destroy();
-    const heads: number[] = [];
-    let text = '';
-    // The last four bytes are the Close frame.
-    for (let rest = client.frames.subarray(0, -4); rest.length > 0; ) {
-      const [from, length] = rest[1] === 126 ? [4, rest.readUInt16BE(2)] : [2, rest.readUInt8(1)];
-      heads.push(rest.readUInt8(0));
-      text += rest.toString('latin1', from, from + length);
-      rest = rest.subarray(from + length);
-    }
-    expect(text).toBe(pieces.join(''));
-    const headOf = (i: number) => (i === 0 ? TEXT : CONTINUATION) | (i === frames - 1 ? 0x80 : 0);
-    expect(heads).toEqual(Array.from({ length: frames }, (_, i) => headOf(i)));
-  });
+    [3, 100, [126, 1, 44]],
+    [3, 2000, [126, 0x17, 0x70]],
+    [257, 255, [126, 0xff, 0xff]],
+    [2, 32_768, [127, 0, 0, 0, 0, 0, 1, 0, 0]],
+  ])(
+    'sends %i buffers of %i bytes as one frame, in order with others',
+    async (count, bytes, size) => {
+      const client = new Client('');
+      await eventually(() => client.received.includes('\r\n\r\n'));
+      const pieces = Array.from({ length: count }, (_, i) => `${i}`.padEnd(bytes, '.'));
+      sink.send('before\n');
+      sink.send(pieces.map((piece, i) => Buffer.from(i === count - 1 ? `${piece}\n` : piece)));
+      sink.send('after\n');
+      sink.end(null);
+      await eventually(() => client.frames.at(-4) === 0x88);
+      client.socket.destroy();
+      const frame = [Buffer.from([0x80 | TEXT, ...size]), Buffer.from(pieces.join(''))];
+      const expected = Buffer.concat([plain(TEXT, 'before'), ...frame, plain(TEXT, 'after')]);
+      // The last four bytes are the Close frame.
+      expect(client.frames.subarray(0, -4).toString('latin1')).toBe(expected.toString('latin1'));
+    },
+  );
 
   it('closes after an error, or on a Close frame from the client', async () => {
     const failed = new Client('');

@@ -2,7 +2,8 @@
  * Gateway streams over WebSocket, as in etcd's WebSocket proxy. Each client message is appended to
  * the request body, and each response line is sent as a message.
  *
- * Nothing here depends on which RPC is called. The `ws` library handles the framing (RFC 6455).
+ * Nothing here depends on which RPC is called. The `ws` library handles the framing (RFC 6455),
+ * except for the header of a long response.
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -20,6 +21,7 @@ import { UnsentLines } from './http-exchange.ts';
 import type { LineSink } from './json-lines.ts';
 
 const CLOSE_NORMAL = 1000;
+const FINAL_TEXT_FRAME = 0x81;
 /** The header size of a client's ping or pong frame, including the masking key. */
 const CONTROL_HEAD_BYTES = 6;
 const LINE_BREAK = Buffer.from('\n');
@@ -87,7 +89,7 @@ export function acceptWebSocket(
   };
   const begin = (client: WebSocket): void => {
     detachWrites(socket);
-    const target = open(linesOf(client, new UnsentLines(account, socket), isStrict));
+    const target = open(linesOf(client, socket, account, isStrict));
     // `ws` buffers a message until it is complete, so charge those bytes to the budget for partial
     // requests. Each chunk is counted before `ws` sees it.
     let unfinished = 0;
@@ -135,21 +137,38 @@ function detachWrites(socket: Duplex): void {
     write(typeof chunk === 'string' ? chunk : detached(chunk), ...(rest as []));
 }
 
-function linesOf(client: WebSocket, unsent: UnsentLines, isStrict: boolean): LineSink {
-  const sendFrame = (text: string | Buffer, fin: boolean): void =>
-    unsent.write(text, (piece, done) => client.send(piece, { binary: false, fin }, done));
+/** The header of a text frame of at least 126 bytes. `ws` only frames a single buffer. */
+function longFrameHeader(bytes: number): Buffer {
+  if (bytes <= 0xffff) return Buffer.of(FINAL_TEXT_FRAME, 126, bytes >> 8, bytes & 0xff);
+  const header = Buffer.of(FINAL_TEXT_FRAME, 127, 0, 0, 0, 0, 0, 0, 0, 0);
+  header.writeBigUInt64BE(BigInt(bytes), 2);
+  return header;
+}
+
+function linesOf(
+  client: WebSocket,
+  socket: Duplex,
+  account: CallAccount,
+  isStrict: boolean,
+): LineSink {
+  const unsent = new UnsentLines(account, socket);
+  const sendWhole = (text: string | Buffer): void =>
+    unsent.write(text, (piece, done) => client.send(piece, { binary: false }, done));
+  // etcd: each response is one frame, and some clients cannot join fragments.
   const send: LineSink['send'] = (line) => {
     if (client.readyState !== client.OPEN) return;
-    if (typeof line === 'string') return sendFrame(line.trimEnd(), true);
-    const bytes = line.reduce((sum, { length }) => sum + length, 0);
-    if (bytes < limits.sharedPieceBytesMin || line.length > FRAMES_MAX) {
-      return sendFrame(detached(Buffer.concat(line, bytes - 1)), true);
-    }
-    // Send each buffer of the line as a WebSocket fragment, so that shared buffers are not copied.
+    if (typeof line === 'string') return sendWhole(line.trimEnd());
+    const bytes = line.reduce((sum, { length }) => sum + length, 0) - 1;
+    if (bytes < limits.sharedPieceBytesMin) return sendWhole(detached(Buffer.concat(line, bytes)));
+    // Shared buffers follow the header without a copy. Without compression, `ws` queues nothing
+    // itself, so its frames keep their order with these.
+    socket.cork();
+    socket.write(longFrameHeader(bytes));
     for (const [i, piece] of line.entries()) {
-      const isLast = i === line.length - 1;
-      sendFrame(isLast ? piece.subarray(0, -1) : piece, isLast);
+      const payload = i === line.length - 1 ? piece.subarray(0, -1) : piece;
+      unsent.write(payload, (chunk, done) => socket.write(chunk, done));
     }
+    socket.uncork();
   };
   return {
     send,
