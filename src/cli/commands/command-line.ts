@@ -18,6 +18,7 @@ import {
   type Command,
   CommandError,
   commandPath,
+  ESCAPED_BYTE,
   Exit,
   type Flag,
   inheritedFlags,
@@ -97,6 +98,8 @@ export function readCommand(program: Program, args: readonly string[]): ParsedCo
   // Check for an unknown subcommand again: `withoutFlags` skips empty words and those after `--`.
   const [stray] = positional;
   if (stray !== undefined && hasCommands(path)) return unknownCommand(path, stray);
+  const binary = bytesProblem(path, parsed);
+  if (binary !== null) return { problem: binary, usage: '' };
   const call = callOf(path, parsed);
   if (call.isSet('help') || last(path).run === undefined) return { path, call };
   const problem = argsProblem(path, positional) ?? requiredProblem(path, values);
@@ -282,6 +285,19 @@ function argsProblem(path: Path, args: readonly string[]): string | null {
   if (args.length !== 1) return `accepts 1 arg(s), received ${args.length}`;
   if (allowed === 'one' || allowed.includes(args[0] ?? '')) return null;
   return `invalid argument ${goQuote(args[0] ?? '')} for ${goQuote(commandPath(path))}`;
+}
+
+/** Refuses bytes where Node would replace them: in names, passwords, paths and programs. */
+function bytesProblem(path: Path, { values, positional: args, dashAt }: Parsed): string | null {
+  for (const [i, arg] of args.entries()) {
+    if (!ESCAPED_BYTE.test(arg) || last(path).takesBytes?.(i, { args, dashAt })) continue;
+    return `argument ${i + 1} of "${commandPath(path)}" is not valid UTF-8`;
+  }
+  for (const [name, value] of values) {
+    if (!ESCAPED_BYTE.test(value) || longFlag(path, name)?.takesBytes) continue;
+    return `the value of --${name} is not valid UTF-8`;
+  }
+  return null;
 }
 
 function requiredProblem(path: Path, values: ReadonlyMap<string, string>): string | null {

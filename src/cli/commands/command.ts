@@ -12,6 +12,8 @@ export interface Flag {
   /** The values that shell completion offers. */
   readonly values?: readonly string[];
   readonly isDirectory?: boolean;
+  /** The value is part of a key, so it need not be UTF-8. */
+  readonly takesBytes?: boolean;
 }
 
 export interface Command {
@@ -41,6 +43,8 @@ export interface Command {
    * list. Without this field, `run` must validate the arguments itself.
    */
   readonly args?: 'one' | readonly string[];
+  /** Whether an argument is a key or value, which need not be UTF-8. Any other must be. */
+  readonly takesBytes?: (index: number, call: Pick<Call, 'args' | 'dashAt'>) => boolean;
   /** Executes the command. It is absent if the command only groups subcommands. */
   readonly run?: (call: Call) => Promise<void> | void;
   /** Returns shell completions for the last argument of `call`. */
@@ -83,6 +87,9 @@ export interface Call {
   readonly out: (text: string | Uint8Array) => void;
   readonly err: (text: string) => void;
 }
+
+/** A lone surrogate in an argument stands for a byte that is not UTF-8. */
+export const ESCAPED_BYTE = /\p{Cs}/u;
 
 export type Output = Pick<Call, 'out' | 'err'>;
 

@@ -3,23 +3,16 @@
 import { errors } from '../../base/errors.ts';
 import type { Key } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
-import { rangeOf } from '../../client/kv/pairs.ts';
+import { keyTextOf, rangeOf } from '../../client/kv/pairs.ts';
 import { type Permission, Type } from '../../codec/gen/authpb.ts';
 import type { AuthRoleGetResponse, ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import { goQuote, goQuoteBytes } from '../../config/go-text.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { isSet, text } from '../commands/flags.ts';
-import { type Cluster, promptPassword, readLine, withCluster } from './cluster.ts';
+import { type Cluster, promptPassword, withCluster } from './cluster.ts';
 import { AUTHENTICATION } from './groups.ts';
-import {
-  type Formatters,
-  headerFields,
-  isHex,
-  message,
-  type Part,
-  show,
-  textOfKey,
-} from './output.ts';
+import { readLine } from './lines.ts';
+import { type Formatters, headerFields, isHex, message, type Part, show } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -101,7 +94,7 @@ function done(call: Call, header: ResponseHeader | null, said: string): Omit<For
 
 function newPassword(call: Call, user: string): string {
   // As in etcd, the password is the first word of the line.
-  if (!call.isSet('interactive')) return readLine().trim().split(/\s/)[0] ?? '';
+  if (!call.isSet('interactive')) return /\P{White_Space}+/u.exec(readLine())?.[0] ?? '';
   const password = promptPassword(`Password of ${user}: `, call.out);
   if (password === '') throw badArgs('empty password');
   const again = promptPassword(`Type password of ${user} again for confirmation: `, call.out);
@@ -368,6 +361,7 @@ const roleCommands: readonly Command[] = [
   {
     use: 'grant-permission [options] <role name> <permission type> <key> [endkey]',
     short: 'Grants a key to a role',
+    takesBytes: (index) => index >= 2,
     flags: [
       isSet('prefix', 'grant a prefix permission'),
       isSet('from-key', openRange('grant a permission')),
@@ -396,6 +390,7 @@ const roleCommands: readonly Command[] = [
   {
     use: 'revoke-permission <role name> <key> [endkey]',
     short: 'Revokes a key from a role',
+    takesBytes: (index) => index >= 1,
     flags: [
       isSet('prefix', 'revoke a prefix permission'),
       isSet('from-key', openRange('revoke a permission')),
@@ -423,7 +418,7 @@ const roleCommands: readonly Command[] = [
 
 function revoked(key: string, end: Key): string {
   if (end === '') return `Permission of key ${key}`;
-  return `Permission of range ${rangeText(key, textOfKey(end))}`;
+  return `Permission of range ${rangeText(key, keyTextOf(end))}`;
 }
 
 /** etcd prints an open-ended range without a closing bracket. */

@@ -10,10 +10,10 @@ import type { KeySize } from '../../codec/gen/extpb.ts';
 import { goQuoteBytes } from '../../config/go-text.ts';
 import { humanBytes } from '../../go-forms/human-bytes.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
-import { int, text } from '../commands/flags.ts';
+import { int } from '../commands/flags.ts';
 import { tableText } from '../commands/table.ts';
 import { withCluster } from './cluster.ts';
-import { completeKeys } from './folders.ts';
+import { completeKeys, separatorFlag } from './folders.ts';
 import { ADDITIONS } from './groups.ts';
 import { RESPONSE_BYTES_MAX, type SizesPage, sizesOf } from './key-sizes.ts';
 
@@ -48,9 +48,10 @@ values and deleted keys. Only etcd-node reports it. Needs read permission for th
   isExtra: true,
   flags: [
     int('depth', 'Levels below the prefix to list; 0 shows only the total', 1),
-    text('separator', '/', 'Separator between levels of a key'),
+    separatorFlag,
   ],
   complete: completeKeys,
+  takesBytes: () => true,
   run: (given) =>
     withCluster(withResponseLimit(given), async (cluster) => {
       const { call } = cluster;

@@ -5,14 +5,14 @@
 
 import { bytesFromKey, type Key } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { keyTextOf, rangeOf } from '../../client/kv/pairs.ts';
+import { keyOf, keyTextOf, rangeOf } from '../../client/kv/pairs.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
-import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { type Call, type Command, CommandError, Exit, type Flag } from '../commands/command.ts';
 import { text } from '../commands/flags.ts';
 import { Cluster, withCluster } from './cluster.ts';
 import { goJsonArray, goJsonString } from './go-json.ts';
 import { ADDITIONS } from './groups.ts';
-import { show, textOfKey } from './output.ts';
+import { show } from './output.ts';
 
 const PAGE_KEYS = 200;
 const COMPLETIONS_MAX = 500;
@@ -28,8 +28,8 @@ export async function* entriesOf(
   separator = '/',
 ): AsyncGenerator<Key, void, undefined> {
   const { key, rangeEnd } = rangeOf({ prefix });
-  const prefixLength = Buffer.byteLength(prefix);
-  const separatorBytes = Buffer.from(separator).toString('latin1');
+  const prefixLength = keyOf(prefix).length;
+  const separatorBytes = keyOf(separator);
   const more = { rangeEnd, limit: PAGE_KEYS, keysOnly: true };
   let from = key;
   let revision = 0;
@@ -64,7 +64,7 @@ export async function completeKeys(call: Call): Promise<readonly string[]> {
   const found: string[] = [];
   try {
     for await (const entry of entriesOf(cluster.client(), call.args.at(-1) ?? '')) {
-      found.push(textOfKey(entry));
+      found.push(keyTextOf(entry));
       if (found.length === COMPLETIONS_MAX) break;
     }
   } catch {
@@ -75,14 +75,20 @@ export async function completeKeys(call: Call): Promise<readonly string[]> {
   return found;
 }
 
+export const separatorFlag: Flag = {
+  ...text('separator', '/', 'Separator between levels of a key'),
+  takesBytes: true,
+};
+
 export const lsCommand: Command = {
   use: 'ls [options] [prefix]',
   short: 'Lists one level of keys, like a directory',
   examples: '  etcdctl ls app/',
   group: ADDITIONS,
   isExtra: true,
-  flags: [text('separator', '/', 'Separator between levels of a key')],
+  flags: [separatorFlag],
   complete: completeKeys,
+  takesBytes: () => true,
   run: (given) =>
     withCluster(given, async (cluster) => {
       const { call } = cluster;

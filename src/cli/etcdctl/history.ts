@@ -22,6 +22,7 @@ export const historyCommand: Command = {
   group: ADDITIONS,
   isExtra: true,
   complete: completeKeys,
+  takesBytes: () => true,
   run(given) {
     const [key, ...more] = given.args;
     if (key === undefined || more.length > 0) throw badArgs('history takes one key');
@@ -67,6 +68,7 @@ export const diffCommand: Command = {
   use: 'diff <revision> <revision> [prefix]',
   short: 'Shows how keys differ between two revisions',
   examples: '  etcdctl diff 120 0 app/  # 0 is the current revision',
+  takesBytes: () => true,
   group: ADDITIONS,
   isExtra: true,
   run(given) {

@@ -3,8 +3,8 @@
  * because `txn` reuses them for its input lines.
  */
 
-import type { Key, LeaseId } from '../../base/types.ts';
-import { rangeOf } from '../../client/kv/pairs.ts';
+import type { LeaseId } from '../../base/types.ts';
+import { keyOf, rangeOf } from '../../client/kv/pairs.ts';
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
@@ -24,9 +24,8 @@ import { KEYS } from './groups.ts';
 import { inputBytes } from './lines.ts';
 import { decimalOf, revisionOf, signedHexOf } from './numbers.ts';
 import { headerFields, isHex, message, type Part, pairFields, pairLines, show } from './output.ts';
+import { bytesOfWord } from './words.ts';
 
-/** How arguments are converted to bytes: as UTF-8, or one byte per character. */
-export type Encoding = 'utf8' | 'latin1';
 type ParsedArgs = Omit<Call, keyof Output>;
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
@@ -37,12 +36,11 @@ const TOO_MANY =
   'too many arguments, only accept one argument when `--prefix` or `--from-key` is set';
 
 /** Builds the key range from the arguments and `--prefix` or `--from-key`. */
-function rangeFrom(call: ParsedArgs, encoding: Encoding): Pick<RangeRequest, 'key' | 'rangeEnd'> {
-  const [first = '', end] = call.args.map((word) => Buffer.from(word, encoding));
-  const key = Buffer.from(first);
+function rangeFrom(call: ParsedArgs): Pick<RangeRequest, 'key' | 'rangeEnd'> {
+  const [key = '', end = ''] = call.args;
   if (call.isSet('prefix')) return rangeOf({ prefix: key });
   if (call.isSet('from-key')) return rangeOf({ from: key });
-  return { key: key.toString('latin1') as Key, rangeEnd: (end ?? '').toString('latin1') as Key };
+  return { key: keyOf(key), rangeEnd: keyOf(end) };
 }
 
 const getFlags = [
@@ -86,7 +84,7 @@ export function isSerializable(consistency: string): boolean {
   throw badFeature(`unknown consistency flag ${JSON.stringify(consistency)}`);
 }
 
-export function getRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): RangeRequest {
+export function getRequest(call: ParsedArgs): RangeRequest {
   const { args, flag, isSet: has } = call;
   if (args.length === 0) {
     throw badArgs('get command needs one argument as key and an optional argument as range_end');
@@ -111,7 +109,7 @@ export function getRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): Range
   between('min-create-rev', 'max-create-rev', 'getMinCreateRev getMaxCreateRev');
   between('min-mod-rev', 'max-mod-rev', 'getMinModRev getMaxModRev');
   return {
-    ...rangeFrom(call, encoding),
+    ...rangeFrom(call),
     limit: revisionOf(flag('limit')),
     revision: revision('rev'),
     // etcd's client omits ascending order by key, because that is the default.
@@ -133,6 +131,7 @@ export const getCommand: Command = {
   group: KEYS,
   flags: getFlags,
   complete: completeKeys,
+  takesBytes: () => true,
   run(given) {
     const request = getRequest(given);
     return withCluster(given, async (cluster) => {
@@ -193,9 +192,9 @@ export function rangeFields({ header, kvs, more, count }: RangeResponse, hex: bo
 
 const PUT_ARGS = 'put command needs 1 argument and input from stdin or 2 arguments';
 
-export function putRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): PutRequest {
+export function putRequest(call: ParsedArgs): PutRequest {
   const { args, flag, isSet: has } = call;
-  const [key, value] = args.map((word) => Buffer.from(word, encoding));
+  const [key, value] = args.map(bytesOfWord);
   if (key === undefined) throw badArgs(PUT_ARGS);
   if (has('ignore-value') && value !== undefined) {
     throw badArgs("put command needs only 1 argument when 'ignore-value' is set");
@@ -205,7 +204,7 @@ export function putRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): PutRe
   const lease = signedHexOf(flag('lease'));
   if (typeof lease === 'string') throw badArgs(`bad lease ID (${lease}), expecting ID in Hex`);
   return {
-    key: key.toString('latin1') as Key,
+    key: keyOf(key),
     value: given,
     lease: lease as LeaseId,
     prevKv: has('prev-kv'),
@@ -218,6 +217,7 @@ export const putCommand: Command = {
   use: 'put [options] <key> <value> (<value> can also be given from stdin)',
   short: 'Puts the given key into the store',
   complete: completeKeys,
+  takesBytes: () => true,
   long: `
 Puts the given key into the store.
 
@@ -266,14 +266,14 @@ export function putFields({ header, prevKv }: PutResponse, hex: boolean): readon
   return [headerFields(header, hex), ...(prevKv === null ? [] : [pairFields('Prev', prevKv, hex)])];
 }
 
-export function deleteRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): DeleteRangeRequest {
+export function deleteRequest(call: ParsedArgs): DeleteRangeRequest {
   const { args, isSet: has } = call;
   if (args.length === 0 || args.length > 2) {
     throw badArgs('del command needs one argument as key and an optional argument as range_end');
   }
   if (has('prefix') && has('from-key')) throw badArgs(TWO_RANGES);
   if (args.length > 1 && (has('prefix') || has('from-key'))) throw badArgs(TOO_MANY);
-  return { ...rangeFrom(call, encoding), prevKv: has('prev-kv') };
+  return { ...rangeFrom(call), prevKv: has('prev-kv') };
 }
 
 const RANGE_DELETE_DELAY_MS = 2000;
@@ -282,6 +282,7 @@ export const deleteCommand: Command = {
   use: 'del [options] <key> [range_end]',
   short: 'Removes the specified key or range of keys [key, range_end)',
   complete: completeKeys,
+  takesBytes: () => true,
   group: KEYS,
   flags: [
     isSet('prefix', 'delete keys with matching prefix'),

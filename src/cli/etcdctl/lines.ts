@@ -1,6 +1,9 @@
 /** Reads standard input, and splits input lines into arguments. */
 
-import { readToEnd } from '../../base/read-blocking.ts';
+import { isUtf8 } from 'node:buffer';
+import { readBlocking, readToEnd } from '../../base/read-blocking.ts';
+import type { Key } from '../../base/types.ts';
+import { keyOf, keyTextOf } from '../../client/kv/pairs.ts';
 import { goUnquote } from '../../config/go-text.ts';
 import { CommandError, Exit } from '../commands/command.ts';
 
@@ -16,7 +19,7 @@ export function inputBytes(): Buffer {
   return readToEnd(0, INPUT_BYTES_MAX) ?? tooLong();
 }
 
-/** Yields stdin's lines as latin1, without newlines. Like etcd, drops an unterminated last line. */
+/** Yields stdin's lines with their bytes kept as in a word. Like etcd, drops an unterminated one. */
 export async function* inputLines(): AsyncGenerator<string, void, undefined> {
   let partialLine = '';
   for await (const chunk of process.stdin.setEncoding('latin1')) {
@@ -24,7 +27,7 @@ export async function* inputLines(): AsyncGenerator<string, void, undefined> {
     partialLine += rest;
     if (partialLine.length > INPUT_BYTES_MAX) tooLong();
     for (const line of next) {
-      yield partialLine;
+      yield keyTextOf(partialLine as Key);
       partialLine = line;
     }
   }
@@ -37,12 +40,22 @@ export function wordsOf(line: string): readonly string[] {
   return (line.match(WORD) ?? []).map((word) => {
     if (word.startsWith("'")) return word.slice(1, -1);
     if (!word.startsWith('"')) return word;
-    const text = goUnquote(word);
+    const text = goUnquote(keyOf(word));
     if (text === null) throw new CommandError(Exit.INVALID_INPUT, 'bad quoted string');
-    return text;
+    return keyTextOf(text as Key);
   });
 }
 
-export function readable(latin1: string): string {
-  return Buffer.from(latin1, 'latin1').toString('utf8');
+/** Reads one line from stdin, byte by byte, so that the rest is left for the next reader. */
+export function readLine(): string {
+  const bytes: number[] = [];
+  const byte = Buffer.alloc(1);
+  while (readBlocking(0, byte) === 1 && byte[0] !== 0x0a) bytes.push(byte[0] ?? 0);
+  return inputText(Buffer.from(bytes));
+}
+
+/** Decodes input that the API can only take as text, such as a password. */
+export function inputText(bytes: Buffer): string {
+  if (isUtf8(bytes)) return bytes.toString();
+  throw new CommandError(Exit.INVALID_INPUT, 'the input is not valid UTF-8');
 }

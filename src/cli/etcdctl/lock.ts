@@ -2,6 +2,7 @@
 
 import { once } from 'node:events';
 import type { Hold } from '../../client/concurrency/hold.ts';
+import { keyOf } from '../../client/kv/pairs.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { int, isSet } from '../commands/flags.ts';
 import { untilSignal } from '../commands/interruptible.ts';
@@ -10,6 +11,7 @@ import { type Cluster, withCluster } from './cluster.ts';
 import { CONCURRENCY } from './groups.ts';
 import { showPairs } from './keys.ts';
 import { problemOf } from './watch.ts';
+import { bytesOfWord } from './words.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -18,6 +20,8 @@ export const lockCommand: Command = {
   short: 'Acquires a named lock',
   group: CONCURRENCY,
   flags: [int('ttl', 'timeout for session', 10)],
+  // A program gets the key in a variable, which Node can only set to text.
+  takesBytes: (_, { args }) => args.length === 1,
   run(given) {
     const [name, ...program] = given.args;
     if (name === undefined) {
@@ -69,7 +73,7 @@ async function printAndHold(
   signal: AbortSignal,
   expired: string,
 ): Promise<void> {
-  const key = Buffer.from(hold.key).toString('latin1');
+  const key = keyOf(hold.key);
   showPairs(cluster.call, await cluster.client().rpc.range({ key }, { signal }));
   const ends = [signal, hold.signal].map((one) => (one.aborted ? null : once(one, 'abort')));
   await Promise.race(ends);
@@ -82,6 +86,7 @@ export const electCommand: Command = {
   short: 'Observes and participates in leader election',
   group: CONCURRENCY,
   flags: [{ ...isSet('listen', 'observation mode'), shorthand: 'l' }],
+  takesBytes: () => true,
   run(given) {
     const [name = '', proposal, ...more] = given.args;
     if (given.args.length === 0 || more.length > 0) {
@@ -97,7 +102,7 @@ export const electCommand: Command = {
         if (proposal === undefined) return listen(cluster, name, signal);
         const leadership = await cluster
           .client()
-          .campaign(name, proposal, { signal, ttl: SESSION_TTL });
+          .campaign(name, bytesOfWord(proposal), { signal, ttl: SESSION_TTL });
         await printAndHold(cluster, leadership, signal, 'elect: session expired');
       }),
     );
@@ -121,7 +126,7 @@ async function listen(cluster: Cluster, name: string, signal: AbortSignal): Prom
   try {
     for await (const { keyBytes, modRevision } of client.observe(name, { signal })) {
       // Read the key again, because the output needs a response header.
-      const key = Buffer.from(keyBytes).toString('latin1');
+      const key = keyOf(keyBytes);
       const { header, kvs } = await client.rpc.range({ key, revision: modRevision }, { signal });
       showPairs(cluster.call, { header, kvs, more: false, count: 0 });
     }

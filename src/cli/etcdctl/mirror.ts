@@ -2,7 +2,7 @@
 
 import { errors } from '../../base/errors.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { rangeOf } from '../../client/kv/pairs.ts';
+import { keyOf, rangeOf } from '../../client/kv/pairs.ts';
 import { type Operation, op } from '../../client/kv/txn.ts';
 import { cancellationOf, eventOf } from '../../client/watch/events.ts';
 import { WatchQueue } from '../../client/watch/watch-queue.ts';
@@ -12,6 +12,7 @@ import { int, isSet, text } from '../commands/flags.ts';
 import { type Cluster, loginOf, withCluster } from './cluster.ts';
 import { UTILITY } from './groups.ts';
 import { revisionOf } from './numbers.ts';
+import { bytesOfWord } from './words.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -22,7 +23,7 @@ export const makeMirrorCommand: Command = {
   short: 'Makes a mirror at the destination etcd cluster',
   group: UTILITY,
   flags: [
-    text('prefix', '', 'Key-value prefix to mirror'),
+    { ...text('prefix', '', 'Key-value prefix to mirror'), takesBytes: true },
     int('rev', 'Specify the kv revision to start to mirror'),
     {
       name: 'max-txn-ops',
@@ -30,11 +31,14 @@ export const makeMirrorCommand: Command = {
       default: '128',
       usage: 'Maximum number of operations permitted in a transaction during syncing updates.',
     },
-    text(
-      'dest-prefix',
-      '',
-      'destination prefix to mirror a prefix to a different prefix in the destination cluster',
-    ),
+    {
+      ...text(
+        'dest-prefix',
+        '',
+        'destination prefix to mirror a prefix to a different prefix in the destination cluster',
+      ),
+      takesBytes: true,
+    },
     isSet('no-dest-prefix', 'mirror key-values to the root of the destination cluster'),
     text(
       'dest-cert',
@@ -114,8 +118,8 @@ class Mirror {
     const prefix = call.flag('prefix');
     const other = call.isSet('no-dest-prefix') ? '' : call.flag('dest-prefix') || prefix;
     this.#client = client;
-    this.#from = Buffer.from(prefix);
-    this.#to = Buffer.from(other);
+    this.#from = bytesOfWord(prefix);
+    this.#to = bytesOfWord(other);
     this.#opsMax = Math.max(1, Number(call.flag('max-txn-ops')));
   }
 
@@ -147,7 +151,7 @@ async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {
   const client = cluster.client();
   let revision = revisionOf(call.flag('rev')) - 1;
   if (revision <= 0) {
-    const { header } = await client.rpc.range({ key: target.prefix || 'foo' });
+    const { header } = await client.rpc.range({ key: keyOf(target.prefix || 'foo') });
     revision = header?.revision ?? 0;
     let batchBytes = 0;
     for await (const { keyBytes, bytes } of client.range(target, { revision })) {

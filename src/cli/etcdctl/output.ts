@@ -3,7 +3,7 @@
  * supplies its human-readable formats; JSON and protobuf are derived from the message.
  */
 
-import { bytesFromKey, hexId, type Key } from '../../base/types.ts';
+import { bytesFromKey, hexId } from '../../base/types.ts';
 import * as messages from '../../codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
 import { encode, type Writer } from '../../codec/wire.ts';
@@ -11,6 +11,7 @@ import { goQuoteBytes } from '../../config/go-text.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { type Table, tableText } from '../commands/table.ts';
 import { goJson, goJsonChunks, type JsonChunks } from './go-json.ts';
+import { bytesOfWord } from './words.ts';
 
 /** A chunk of output: text, or raw bytes that need not be valid UTF-8. */
 export type Part = string | Uint8Array;
@@ -39,7 +40,8 @@ export function show({ flag, out }: Call, shown: Formatters): void {
   const unsupported = (): CommandError =>
     new CommandError(Exit.BAD_FEATURE, `${format} not supported as output format`);
   const text = (parts: readonly Part[]): void => {
-    if (parts.length > 0) out(Buffer.concat(parts.map((part) => Buffer.from(part))));
+    const chunks = parts.map((part) => (typeof part === 'string' ? bytesOfWord(part) : part));
+    if (chunks.length > 0) out(Buffer.concat(chunks));
   };
   const { simple, fields, table, json, protobuf } = shown;
   if (format === 'simple') text(simple());
@@ -128,8 +130,4 @@ export function paddedHex(id: bigint): string {
 /** Formats like Go's %16x, which pads with spaces. */
 export function spacedHex(id: bigint): string {
   return hexId(id).padStart(16);
-}
-
-export function textOfKey(key: Key): string {
-  return bytesFromKey(key).toString('utf8');
 }

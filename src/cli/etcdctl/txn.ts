@@ -1,6 +1,7 @@
 /** `txn`: reads comparisons, success requests and failure requests from standard input. */
 
 import type { Key, LeaseId } from '../../base/types.ts';
+import { keyOf } from '../../client/kv/pairs.ts';
 import {
   type Compare,
   CompareResult,
@@ -30,9 +31,10 @@ import {
   rangeLines,
   warnBeforeRangeDelete,
 } from './keys.ts';
-import { inputLines, readable, wordsOf } from './lines.ts';
+import { inputLines, wordsOf } from './lines.ts';
 import { decimalOf, signedHexOf } from './numbers.ts';
 import { headerFields, isHex, message, type Part, show } from './output.ts';
+import { trimSpace } from './words.ts';
 
 const invalid = (problem: string): CommandError => new CommandError(Exit.INVALID_INPUT, problem);
 
@@ -78,7 +80,7 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
         for (;;) {
           const { value } = await lines.next();
           if (value === undefined) throw invalid('EOF');
-          const line = value.trim();
+          const line = trimSpace(value);
           if (line === '') return items;
           items.push(await read(line));
         }
@@ -106,20 +108,20 @@ const requests: Program = {
 
 async function requestOf(line: string, err: (text: string) => void): Promise<RequestOp> {
   const words = wordsOf(line);
-  if (words.length < 2) throw invalid(`invalid txn compare request: ${readable(line)}`);
+  if (words.length < 2) throw invalid(`invalid txn compare request: ${line}`);
   const parsed = readCommand(requests, words);
   if ('problem' in parsed) {
     if (parsed.usage.startsWith('Usage')) err(parsed.usage);
-    throw invalid(`invalid txn request: ${readable(line)}`);
+    throw invalid(`invalid txn request: ${line}`);
   }
   const { path, call } = parsed;
   switch (nameOf(path[1] ?? path[0])) {
     case 'put':
-      return { request: { case: 'requestPut', value: putRequest(call, 'latin1') } };
+      return { request: { case: 'requestPut', value: putRequest(call) } };
     case 'get':
-      return { request: { case: 'requestRange', value: getRequest(call, 'latin1') } };
+      return { request: { case: 'requestRange', value: getRequest(call) } };
     default: {
-      const value = deleteRequest(call, 'latin1');
+      const value = deleteRequest(call);
       await warnBeforeRangeDelete({ ...call, err, out: () => undefined });
       return { request: { case: 'requestDeleteRange', value } };
     }
@@ -137,9 +139,8 @@ const QUOTED = /^ *("(?:[^"\\]|\\.)*"|`[^`]*`)/;
 
 /** Parses a comparison such as `mod("key") > "0"`. A syntax error shows the part that parsed. */
 function compareOf(line: string): Compare {
-  const shown = readable(line);
   const open = line.indexOf('(');
-  if (open < 0) throw invalid(`malformed comparison: ${shown}`);
+  if (open < 0) throw invalid(`malformed comparison: ${line}`);
   const target = line.slice(0, open);
   let rest = line.slice(open + 1);
   const take = (pattern: RegExp): string | null => {
@@ -147,24 +148,24 @@ function compareOf(line: string): Compare {
     rest = rest.slice(found?.[0].length ?? 0);
     return found?.[1] ?? null;
   };
-  const unquoted = (text: string | null): string | null => (text === null ? null : goUnquote(text));
+  const unquoted = (text: string | null): string | null =>
+    text === null ? null : goUnquote(keyOf(text));
   const key = unquoted(take(QUOTED));
   const sign = key === null || take(/^(\) +)/) === null ? null : take(/^([^ ]+)/);
   const value = sign === null || take(/^( +)/) === null ? null : unquoted(take(QUOTED));
   if (key === null || sign === null || value === null) {
     const name = goQuoteBytes(key ?? '');
     const text = goQuoteBytes(value ?? '');
-    const got = `${target}(${name}) ${readable(sign ?? '')} ${text}`;
-    throw invalid(`malformed comparison: ${shown}; got ${got}`);
+    const got = `${target}(${name}) ${sign ?? ''} ${text}`;
+    throw invalid(`malformed comparison: ${line}; got ${got}`);
   }
   const result = RESULTS[sign];
   // etcd's etcdctl panics on an unknown operator; report an error instead.
-  if (result === undefined)
-    throw invalid(`malformed comparison: ${shown} (unknown result ${sign})`);
+  if (result === undefined) throw invalid(`malformed comparison: ${line} (unknown result ${sign})`);
   const compare = { key: key as Key, rangeEnd: '' as Key, result };
   const number = (read: (text: string) => bigint | string): bigint => {
     const found = read(value);
-    if (typeof found === 'string') throw invalid(`invalid txn compare request: ${shown}`);
+    if (typeof found === 'string') throw invalid(`invalid txn compare request: ${line}`);
     return found;
   };
   const count = (): number => saturate(number(decimalOf));
@@ -204,7 +205,7 @@ function compareOf(line: string): Compare {
         targetUnion: { case: 'lease', value: number(signedHexOf) as LeaseId },
       };
     default:
-      throw invalid(`malformed comparison: ${shown} (unknown target ${readable(target)})`);
+      throw invalid(`malformed comparison: ${line} (unknown target ${target})`);
   }
 }
 

@@ -1,9 +1,8 @@
 /** The `watch` command, including interactive mode and running a program for each event. */
 
 import { EventEmitter } from 'node:events';
-import type { Key } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
-import { rangeOf } from '../../client/kv/pairs.ts';
+import { keyOf, rangeOf } from '../../client/kv/pairs.ts';
 import { type EventParts, eventParts } from '../../client/watch/events.ts';
 import { WatchQueue } from '../../client/watch/watch-queue.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
@@ -24,8 +23,7 @@ import {
 } from './go-json.ts';
 import { KEYS } from './groups.ts';
 import { hintFor } from './hints.ts';
-import type { Encoding } from './keys.ts';
-import { inputLines, readable, wordsOf } from './lines.ts';
+import { inputLines, wordsOf } from './lines.ts';
 import { revisionOf } from './numbers.ts';
 import {
   headerFields,
@@ -37,6 +35,7 @@ import {
   pairLines,
   show,
 } from './output.ts';
+import { variableWord } from './words.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -59,25 +58,23 @@ interface FromEnvironment {
 }
 
 function environment(): FromEnvironment {
-  const { ETCDCTL_WATCH_KEY: key = '', ETCDCTL_WATCH_RANGE_END: rangeEnd = '' } = process.env;
+  const key = variableWord('ETCDCTL_WATCH_KEY');
+  const rangeEnd = variableWord('ETCDCTL_WATCH_RANGE_END');
   if (key === '' && rangeEnd !== '') {
-    const end = goQuote(rangeEnd);
+    const end = goQuoteBytes(keyOf(rangeEnd));
     throw badArgs(`ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=${end}`);
   }
   return { key, rangeEnd };
 }
 
-function parseWatch(call: ParsedArgs, preset: FromEnvironment, encoding: Encoding): WatchSpec {
+function parseWatch(call: ParsedArgs, preset: FromEnvironment): WatchSpec {
   const { args, dashAt } = call;
   const words = dashAt === null ? args : args.slice(0, dashAt);
   const program = dashAt === null ? [] : args.slice(dashAt);
   if (dashAt !== null && program.length === 0) throw badArgs(NO_COMMANDS);
   if (preset.key !== '' && words.length > 0) throw badArgs(CONFLICT);
-  const given = words.map((word) => Buffer.from(word, encoding));
-  const fromPreset = [preset.key, preset.rangeEnd]
-    .filter((word) => word !== '')
-    .map((word) => Buffer.from(word));
-  const [key, end, ...more] = preset.key === '' ? given : fromPreset;
+  const fromPreset = [preset.key, preset.rangeEnd].filter((word) => word !== '');
+  const [key, end, ...more] = preset.key === '' ? words : fromPreset;
   if (key === undefined) throw badArgs(BAD_NUMBER);
   const hasEnd = end !== undefined && more.length === 0;
   if (hasEnd && call.isSet('prefix')) {
@@ -85,10 +82,7 @@ function parseWatch(call: ParsedArgs, preset: FromEnvironment, encoding: Encodin
   }
   const range = call.isSet('prefix')
     ? rangeOf({ prefix: key })
-    : {
-        key: key.toString('latin1') as Key,
-        rangeEnd: (hasEnd ? end : Buffer.alloc(0)).toString('latin1') as Key,
-      };
+    : { key: keyOf(key), rangeEnd: keyOf(hasEnd ? end : '') };
   const request = {
     ...range,
     startRevision: revisionOf(call.flag('rev')),
@@ -102,6 +96,7 @@ export const watchCommand: Command = {
   use: 'watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]',
   short: 'Watches events stream on keys or prefixes',
   complete: completeKeys,
+  takesBytes: (index, { dashAt }) => dashAt === null || index < dashAt,
   group: KEYS,
   flags: [
     { ...isSet('interactive', 'Interactive mode'), shorthand: 'i' },
@@ -115,7 +110,7 @@ export const watchCommand: Command = {
     if (given.isSet('interactive')) {
       return withCluster(given, (cluster) => watchInteractive(cluster, preset));
     }
-    const spec = parseWatch(given, preset, 'utf8');
+    const spec = parseWatch(given, preset);
     return withCluster(given, async (cluster) => {
       await follow(cluster, spec, { signal: new AbortController().signal });
       throw new CommandError(Exit.INTERRUPTED, 'watch is canceled by the server');
@@ -131,20 +126,19 @@ async function watchInteractive(cluster: Cluster, preset: FromEnvironment): Prom
   const failed = new Promise<never>((_, reject) => {
     const read = async (): Promise<void> => {
       for await (const line of inputLines()) {
-        const shown = readable(line);
         const [name, ...words] = wordsOf(line);
         if (name === undefined) {
-          err(`Invalid command: ${shown} (watch and progress supported)\n`);
+          err(`Invalid command: ${line} (watch and progress supported)\n`);
         } else if (name === 'progress') {
           progressRequests.emit('progress');
         } else if (name !== 'watch') {
-          err(`Invalid command ${shown} (only support watch)\n`);
+          err(`Invalid command ${line} (only support watch)\n`);
         } else if (words.length === 0 && preset.key === '') {
-          err(`Invalid command ${shown} (command type or key is not provided)\n`);
+          err(`Invalid command ${line} (command type or key is not provided)\n`);
         } else {
           const read = readCommand(watchCommand, words);
           if ('problem' in read) throw badArgs(read.problem);
-          const spec = parseWatch(read.call, preset, 'latin1');
+          const spec = parseWatch(read.call, preset);
           follow(cluster, spec, options).catch(reject);
         }
       }

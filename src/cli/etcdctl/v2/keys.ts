@@ -1,9 +1,9 @@
 /** The v2 commands for keys and directories, with the output of etcdctl 3.4. */
 
 import { posix } from 'node:path';
-import { text as readText } from 'node:stream/consumers';
 import type { Call, Command } from '../../commands/command.ts';
 import { int, isSet, text } from '../../commands/flags.ts';
+import { inputBytes, inputText } from '../lines.ts';
 import { Client, Exit, errorText, fail, type Response } from './client.ts';
 
 interface Node {
@@ -144,8 +144,7 @@ function directoryCommand(name: string, short: string, prevExist: string): Comma
 
 async function writeValue(call: Call, method: string, fields: Fields): Promise<void> {
   keyOf(call);
-  const value =
-    call.args[1] ?? ((await readText(process.stdin)) || fail(call, 'Error:  value required'));
+  const value = call.args[1] ?? (inputText(inputBytes()) || fail(call, 'Error:  value required'));
   print(call, await run(call, method, { ...fields, value, ttl: ttlOf(call) }));
 }
 

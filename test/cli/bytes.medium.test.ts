@@ -1,0 +1,53 @@
+// Where etcdctl cannot keep bytes that are not UTF-8, it refuses them. test/compat has the rest.
+import { afterAll, expect, it } from 'vitest';
+import { startEtcd } from '../../src/index.ts';
+import { type CtlInput, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
+
+const etcd = await startEtcd({ enableV2: true, bcryptCost: 4 });
+afterAll(() => etcd.close());
+
+function run(words: readonly string[], input?: CtlInput) {
+  return startCtl([...OUR_CTL, `--endpoints=${etcd.clientUrls[0]}`, ...words], input).ended;
+}
+
+const V2 = ['ETCDCTL_API=2'];
+
+it.each<[string, (word: string) => [string[], CtlInput?]]>([
+  ['a role', (word) => [['role', 'add', word]]],
+  ['a password in a flag', (word) => [['user', 'add', 'a', `--new-user-password=${word}`]]],
+  ['a password on stdin', (word) => [['user', 'add', 'b', '--interactive=false'], { stdin: word }]],
+  ["a program's argument", (word) => [['lock', 'name', 'true', word]]],
+  ['the name of a lock that runs a program', (word) => [['lock', word, 'true']]],
+  ['a v2 key', (word) => [['set', word, 'v'], { env: V2 }]],
+  ['a v2 value on stdin', (word) => [['set', 'k'], { env: V2, stdin: word }]],
+])('etcdctl refuses %s that is not UTF-8, and takes one that is', async (_name, command) => {
+  const refused = await run(...command('caf\xe9'));
+  expect(refused).toMatchObject({ out: '', err: expect.stringContaining('is not valid UTF-8') });
+  expect(refused.code).not.toBe(0);
+  expect(await run(...command(utf8('café\ufffd')))).toMatchObject({ code: 0, err: '' });
+});
+
+it('etcdctl refuses an argument whose bytes the system has lost, and takes plain text there', async () => {
+  const env = ['NODE_OPTIONS=--title=other'];
+  const refused = await run(['put', 'id/\x80', 'v'], { env });
+  expect(refused).toMatchObject({ code: 128, err: expect.stringContaining('cannot be read here') });
+  expect((await run(['put', utf8('città'), 'v'], { env })).code).toBe(0);
+  expect([...(await pairsOf(etcd.client)).keys()]).toEqual([utf8('città')]);
+});
+
+it('etcdctl keeps a byte order mark, and bytes between double quotes', async () => {
+  const marked = utf8('\ufeffv');
+  expect((await run(['set', 'k'], { env: V2, stdin: marked })).out).toBe(`${marked}\n`);
+  const { out } = await run(['txn'], { stdin: '\nput "q\xff" "\x80"\nget q --prefix\n\n\n' });
+  expect(out).toContain('q\xff\n\x80\n');
+  const env = [`ETCDCTL_ENDPOINTS=${etcd.clientUrls[0]}`];
+  const completion = await startCtl([...OUR_CTL, '__complete', 'get', 'q'], { env }).ended;
+  expect(completion.out).toContain('q\xff\n');
+});
+
+it('etcdctl watch -i passes non-Latin arguments to its program', async () => {
+  const { revision } = await etcd.client.put('watched', 'v');
+  const stdin = utf8(`watch watched --rev=${revision} -- echo 你 done\n`);
+  const { out } = await run(['watch', '-i'], { stdin, until: 'done\n' });
+  expect(out).toContain(utf8('你 done'));
+});
