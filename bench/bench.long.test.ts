@@ -1,12 +1,20 @@
 import { execFile } from 'node:child_process';
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  cpSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
-import { basename, join } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
-import { buildDebVariant, packagesOf, RELEASE_0_7 } from '../test/package/package-files.ts';
-import { builtRelease } from '../test/support/releases.mjs';
+import { buildDebVariant, packagesOf } from '../test/package/package-files.ts';
+import { PREVIOUS_RELEASE } from '../test/support/releases.mjs';
 import { Barrier } from './barrier.ts';
 import { chartOf, SECTIONS } from './chart.ts';
 import { guard } from './guard.ts';
@@ -86,7 +94,7 @@ describe('a benchmark run', () => {
   });
 
   it('measures the programs inside a given deb package', async () => {
-    const { deb } = await packagesOf(RELEASE_0_7);
+    const { deb } = await packagesOf(PREVIOUS_RELEASE);
     const { stdout } = await bench(`--against=${deb}`, '--rows=start,etcdctl');
     expect(stdout).toContain(`etcd-node / ${basename(deb)}`);
     expect(stdout).toMatch(/CPU time until then, ms \| [1-9][\d ]* \/ [1-9]/);
@@ -226,10 +234,16 @@ describe('the regression guard', () => {
     },
   );
 
-  it('fails release 0.8.0 for making too many function calls per heartbeat', {
+  it('fails a build that makes too many function calls per heartbeat', {
     timeout: 120_000,
   }, async () => {
-    const dist = `--dist=${await builtRelease('0.8.0')}`;
+    const busy = 'setInterval(() => Array.from({ length: 1000 }, () => 0), 100).unref();';
+    const copy = join(directory, 'busy');
+    cpSync('dist', join(copy, 'dist'), { recursive: true });
+    for (const name of ['node_modules', 'package.json'])
+      symlinkSync(resolve(name), join(copy, name));
+    appendFileSync(join(copy, 'dist/etcd.cjs'), `\n${busy}\n`);
+    const dist = `--dist=${copy}`;
     await expect(
       bench('--guard', '--rows=heartbeat', '--against=none', dist),
     ).rejects.toMatchObject({

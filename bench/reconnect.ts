@@ -24,7 +24,7 @@ const LOOP_WAIT_MS = 10_000;
 
 const HELP = `Usage: npm run bench -- reconnect [options]
 
-  --sides A,B    ours, etcd, 0.8.0, a built directory, a deb or a commit (default: the first three)
+  --sides A,B    ours, etcd, a release, a built directory, a deb or a commit (default: the first two)
   --events A,B   ${Object.keys(EVENTS).join(', ')} (default: all)
   --first N      the first number of nodes (default: 300)
   --max N        a fleet that recovers is doubled up to this size (default: 4800)
@@ -37,7 +37,7 @@ const HELP = `Usage: npm run bench -- reconnect [options]
 const { values: options } = parseArgs({
   args: process.argv.slice(3),
   options: {
-    sides: { type: 'string', default: 'ours,etcd,0.8.0' },
+    sides: { type: 'string', default: 'ours,etcd' },
     events: { type: 'string', default: Object.keys(EVENTS).join() },
     first: { type: 'string', default: '300' },
     max: { type: 'string', default: '4800' },

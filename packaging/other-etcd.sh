@@ -42,5 +42,5 @@ fi
 if [ -e "$notice" ]; then sed 's/^/etcd: /' "$notice"; fi
 if [ -n "$traces" ]; then
   echo 'etcd: once the last member of etcd 3.4 or 3.5 is replaced, going back to that release'
-  echo 'etcd: takes a snapshot restore. Read /usr/share/doc/etcd/migrating.md before you start this one.'
+  echo 'etcd: takes a snapshot restore. Read /usr/share/doc/etcd/operating/migrating.md before you start this one.'
 fi

@@ -1,9 +1,10 @@
 /** Writes the server's options as an interface, because a mapped type cannot have doc comments. */
 
+import { readDurationOption } from '../src/config/duration-options.ts';
 import { type FlagName, flagNames, inertFlags, settingName, specOf } from '../src/config/flags.ts';
 import { durationKind, featureGateSpecs } from '../src/config/kinds.ts';
 
-/** The first two are not options. `EtcdOptions` declares the others, with its own meaning. */
+/** The first two are not options. `EtcdOptions` declares the others, with its own meaning or name. */
 const OMITTED: readonly FlagName[] = [
   'config-file',
   'version',
@@ -11,6 +12,9 @@ const OMITTED: readonly FlagName[] = [
   'listen-client-urls',
   'listen-peer-urls',
   'logger',
+  'log-level',
+  'ext-behave-as',
+  'ext-order-seed',
 ];
 
 /** Replaces the help of flags whose syntax does not apply to the option. */
@@ -35,7 +39,6 @@ const DEFAULTS: Partial<Record<FlagName, string>> = {
   'initial-advertise-peer-urls': '`listenPeerUrls`',
   'initial-cluster': 'this member alone, unless discovery is used',
   'log-format': '`"json"`, or readable text if the log goes to a terminal',
-  'log-level': '`"info"` if another option turns logging on; otherwise nothing is logged',
   'log-outputs': 'stderr if another option turns logging on',
 };
 
@@ -71,5 +74,6 @@ export function optionComment(name: FlagName): string {
 export function optionType(setting: string): string {
   const name = flagNames.find((flag) => settingName(flag) === setting);
   const value = name && specOf(name).default;
+  if (typeof readDurationOption(setting, '1s') === 'number') return 'number | string';
   return Array.isArray(value) ? 'readonly string[]' : typeof value;
 }

@@ -52,22 +52,8 @@ const PROGRAMS = ['etcd', 'etcdctl', 'etcdutl'];
 /** The build of the single executable runs the Node that it embeds. */
 const RUNS_NODE = process.platform === 'linux' && ARCHES.includes(process.arch);
 const ARCHIVE_NEEDS = `Linux on ${ARCHES.join(' or ')}, and another --node than host`;
-/** Pages that an archive also has under these names, from etcd's archive and earlier releases. */
-const READMES = {
-  'README.md': 'README.md',
-  'README-etcdctl.md': 'docs/reference/etcdctl.md',
-  'Documentation/install.md': 'docs/operating/install.md',
-  'Documentation/migrating.md': 'docs/operating/migrating.md',
-  'Documentation/upgrading.md': 'docs/operating/upgrading.md',
-  'Documentation/flags.md': 'docs/reference/flags.md',
-  'Documentation/compat.md': 'docs/reference/compat.md',
-};
-/** The same for /usr/share/doc/etcd. A message of the installation names migrating.md. */
-const INSTALLED_PAGES = {
-  'compat.md': 'docs/reference/compat.md',
-  'migrating.md': 'docs/operating/migrating.md',
-  'upgrading.md': 'docs/operating/upgrading.md',
-};
+/** The pages that etcd's archive has at its top. */
+const READMES = { 'README.md': 'README.md', 'README-etcdctl.md': 'docs/reference/etcdctl.md' };
 
 const { values: options } = parseArgs({
   options: {
@@ -284,7 +270,7 @@ function stageDocs(tree) {
   put(join(PACKAGING, 'etcd.conf.yml'), join(doc, 'examples/etcd.conf.yml'));
   put(join(ROOT, 'LICENSE'), join(doc, 'copyright'));
   put(join(ROOT, 'dist/licenses.txt'), join(doc, 'licenses.txt'));
-  stageManual(ROOT, doc, '.', INSTALLED_PAGES);
+  stageManual(ROOT, doc, '.', {});
 }
 
 function isNeeded(path) {

@@ -35,7 +35,6 @@ export type { KeepAlive, TlsOptions } from './client/runtime.ts';
 export type { WatchEvent } from './client/watch/events.ts';
 export type { Mirror, MirrorOptions } from './client/watch/mirror.ts';
 export type { Watcher, WatchOptions } from './client/watch/watch.ts';
-export type { WithDurations } from './config/duration-options.ts';
 export type {
   Call,
   CallControls,

@@ -1,6 +1,5 @@
 /** `import { test } from 'etcd-node/jest'`: Jest's `test`, with a new etcd for each test. */
 
-import type { WithDurations } from './config/duration-options.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -62,11 +61,11 @@ export const clusterTest: JestTest<ClusterFixture, ClusterFixtureOptions> =
  * const storeKey = () => kit.client.put('a', '1'); // Call this in Jest's own `it`.
  * ```
  */
-export function useEtcd(options: WithDurations<FixtureOptions> = {}): Fixture {
+export function useEtcd(options: FixtureOptions = {}): Fixture {
   return memberKit(jestHooks, options);
 }
 
 /** Like `useEtcd`, with a new cluster for each test. It has three members unless `size` is set. */
-export function useCluster(options: WithDurations<ClusterFixtureOptions> = {}): ClusterFixture {
+export function useCluster(options: ClusterFixtureOptions = {}): ClusterFixture {
   return clusterKit(jestHooks, options);
 }

@@ -1,6 +1,5 @@
 /** `import { test } from 'etcd-node/node-test'`: `node:test`, with a new etcd for each test. */
 
-import type { WithDurations } from './config/duration-options.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -64,11 +63,11 @@ export const clusterTest: NodeTest<ClusterFixture, ClusterFixtureOptions> =
  * });
  * ```
  */
-export function useEtcd(options: WithDurations<FixtureOptions> = {}): Fixture {
+export function useEtcd(options: FixtureOptions = {}): Fixture {
   return memberKit(nodeHooks, options);
 }
 
 /** Like `useEtcd`, with a new cluster for each test. It has three members unless `size` is set. */
-export function useCluster(options: WithDurations<ClusterFixtureOptions> = {}): ClusterFixture {
+export function useCluster(options: ClusterFixtureOptions = {}): ClusterFixture {
   return clusterKit(nodeHooks, options);
 }

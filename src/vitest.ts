@@ -1,7 +1,6 @@
 /** `import { test } from 'etcd-node/vitest'`: an etcd for each test that asks for one. */
 
 import { test as base, beforeEach } from 'vitest';
-import type { WithDurations } from './config/duration-options.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -122,11 +121,11 @@ export const clusterTest = vitestTest<VitestClusterFixture, ClusterFixtureOption
  * });
  * ```
  */
-export function useEtcd(options: WithDurations<FixtureOptions> = {}): Fixture {
+export function useEtcd(options: FixtureOptions = {}): Fixture {
   return memberKit(vitestHooks(beforeEach), options);
 }
 
 /** Like `useEtcd`, with a new cluster for each test. It has three members unless `size` is set. */
-export function useCluster(options: WithDurations<ClusterFixtureOptions> = {}): ClusterFixture {
+export function useCluster(options: ClusterFixtureOptions = {}): ClusterFixture {
   return clusterKit(vitestHooks(beforeEach), options);
 }

@@ -36,8 +36,7 @@ export interface Item {
 export const ROOT = join(import.meta.dirname, '../..');
 
 /** Helper types from these files are left out: protocol messages and type-level machinery. */
-const INTERNAL =
-  /^(codec|server|member|base)\/|^client\/(rpc|raw)\.|computed-options|legacy-services/;
+const INTERNAL = /^(codec|server|member|base)\/|^client\/(rpc|raw)\.|computed-options/;
 
 /** Copies the package's manifest and declarations into an empty directory. */
 export function copyPackage(directory: string): void {

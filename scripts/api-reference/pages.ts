@@ -81,10 +81,7 @@ const COMPUTED_MEMBERS = new Map([
 ]);
 
 /** Replaces the declarations whose type-level machinery tells a reader less than their comment. */
-const PLAIN_SIGNATURES = new Map([
-  ['Options', 'interface Options'],
-  ['WithDurations', 'type WithDurations<T>'],
-]);
+const PLAIN_SIGNATURES = new Map([['Options', 'interface Options']]);
 
 function topicOf({ name, file }: Item): keyof typeof TOPICS {
   if (file.startsWith('kit/simulation/')) return 'simulation';

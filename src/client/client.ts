@@ -72,7 +72,7 @@ const CONNECT_OPTIONS: Readonly<Record<keyof ConnectOptions, true>> = {
   syncIntervalMs: true,
   onNeedlessLogin: true,
   requestBytesMax: true,
-  answerBytesMax: true,
+  responseBytesMax: true,
   proxyEnv: true,
 };
 

@@ -102,14 +102,13 @@ it.each<[string, Use, object, object?, unknown?]>([
     ({ maintenance }) => maintenance.disarm({ memberId: 'ab', type: 'NOSPACE' }),
     { action: 2, memberId: 0xabn, alarm: 1 },
   ],
-  ['Compact', (client) => client.compact('12' as never), { revision: 12, physical: true }],
+  ['Compact', (client) => client.compact(12), { revision: 12, physical: true }],
   ['Range', (client) => client.get('a'), { serializable: false, sortOrder: 0 }, {}, null],
   [
     'Range',
     (client) =>
       client.get('a', {
         serializable: true,
-        revision: null as never,
         endpoint: 'b:1',
         repeatable: false,
       }),
@@ -239,6 +238,8 @@ it.each<[string, Use]>([
   ['hexadecimal string, not ax', ({ cluster }) => cluster.remove('ax')],
   ['hexadecimal string, not 10', ({ cluster }) => cluster.remove(10 as never)],
   ['the permission type must be', ({ auth }) => auth.grantPermission('r', ODD, 'a')],
+  ['revision must be', (client) => client.get('a', { revision: null as never })],
+  ['revision must be', (client) => client.compact('12' as never)],
   ['the alarm type must be', ({ maintenance }) => maintenance.disarm({ memberId: '1', type: ODD })],
   ['delete has no limit', (client) => client.delete(ALL, { limit: 1 } as never)],
   ['pass limit in the options', (client) => client.delete({ ...ALL, limit: 1 } as never)],

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
-import { configFromOptions, type Options } from '../config/options.ts';
+import { configFromOptions, type GivenSettings } from '../config/options.ts';
 import { createLog } from '../log/lines.ts';
 import type { PeerMembers, PeerRequests, PeerVersions } from '../peer/client.ts';
 import type { Member } from '../replica/apply/members.ts';
@@ -48,7 +48,7 @@ beforeEach(() => {
   clock = new HandClock();
 });
 
-function start(options: Options) {
+function start(options: GivenSettings) {
   const base = {
     name: 'm1',
     dataDir: 'd',
@@ -79,7 +79,7 @@ function start(options: Options) {
   });
 }
 
-async function problemOf(options: Options): Promise<string> {
+async function problemOf(options: GivenSettings): Promise<string> {
   const error: unknown = await start(options).then(
     () => new Error('started'),
     (reason: unknown) => reason,

@@ -9,7 +9,6 @@
 import { isUtf8 } from 'node:buffer';
 import { assert, must } from '../base/assert.ts';
 import { allocate } from '../base/copy-pool.ts';
-import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import { enumSchemas, messageSchemas } from './gen/schema.ts';
 import { JsonScanner } from './json-scanner.ts';
 import { base64Text, integerFromText } from './json-values.ts';
@@ -244,19 +243,13 @@ const writer = new Writer();
 
 /**
  * Transcodes the first JSON value in `body` to protobuf and ignores the rest. An empty body is an
- * empty message. Throws `DecodeError` with the same message as etcd's gateway.
+ * empty message. Throws `DecodeError` with the message of etcd's protojson.
  */
 export function wireFromJson(message: string, body: Buffer): Uint8Array {
   const text = body.toString('utf8');
   const scanner = new JsonScanner(text, text.includes('\ufffd') && !isUtf8(body));
   const w = writer.reset();
-  try {
-    if (!scanner.atEnd()) parseMessage(planOf(message), scanner, w, 0);
-  } catch (error) {
-    // Syntax errors take precedence, because etcd runs encoding/json before protojson.
-    const syntax = error instanceof DecodeError ? jsonSyntaxError(body.toString('latin1')) : null;
-    throw syntax === null ? error : new DecodeError(syntax);
-  }
+  if (!scanner.atEnd()) parseMessage(planOf(message), scanner, w, 0);
   return w.finish();
 }
 

@@ -99,7 +99,10 @@ describe('the comparison with recorded command lines of etcd 3.7.1', () => {
       expect(firstLine(printed.replace(/^Commands:\n( .*\n)+/, ''))).toBe(stdout);
       // We log an unrecognized variable without its value.
       const names = JSON.stringify(log).replace(/("environment-variable":"\w+)=[^"]*/g, '$1');
-      expect(loggedNotes(result)).toEqual(JSON.parse(names));
+      // The reason for malformed JSON comes from `JSON.parse`.
+      const comparable = (text: string) =>
+        JSON.parse(text.replace(/(?<=log rotation config: )[^"]*JSON[^"]*/, ''));
+      expect(comparable(JSON.stringify(loggedNotes(result)))).toEqual(comparable(names));
     },
   );
 });

@@ -5,16 +5,6 @@ import { parseDuration } from '../go-forms/duration.ts';
 import { millisecondsOf } from './durations.ts';
 import { durations } from './options.ts';
 
-/**
- * The options `T`, in which each of the server's durations may also be text such as `'1h'` or
- * `'250ms'`. A number is in milliseconds, except that `authTokenTtl` is in seconds.
- */
-export type WithDurations<T> = {
-  [Name in keyof T]: Name extends `${string}${'Interval' | 'Timeout' | 'Time' | 'Duration' | 'Ttl'}`
-    ? T[Name] | (number extends T[Name] ? string : never)
-    : T[Name];
-};
-
 /** The durations whose flags take a whole number, and the unit of that number. */
 const UNITS = new Map([
   ['heartbeatInterval', { ms: 1, name: 'milliseconds' }],

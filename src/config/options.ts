@@ -21,7 +21,19 @@ import { freeze, initialClusterFromName, resolveDefaults, validate } from './val
  * The settings that an embedded server accepts. The build expands this type in the published
  * declarations, so that each option has its help text as a doc comment.
  */
-export type Options = Partial<Omit<Settings, 'configFile' | 'version'>>;
+export type Options = {
+  [Name in keyof GivenSettings]: GivenSettings[Name] | TextOfDuration<Name>;
+};
+
+/** The options with their durations as numbers. */
+export type GivenSettings = Partial<Omit<Settings, 'configFile' | 'version'>>;
+
+type TextOfDuration<Name extends keyof Settings> =
+  Name extends `${string}${'Interval' | 'Timeout' | 'Time' | 'Duration' | 'Ttl'}`
+    ? number extends Settings[Name]
+      ? string
+      : never
+    : never;
 
 const urlSettings = [
   'listenPeerUrls',
@@ -36,7 +48,7 @@ const urlSettings = [
  * Builds validated settings from an embedded server's options. Throws `ValueError` for invalid
  * options, with etcd's message where etcd has the same check.
  */
-export function configFromOptions(options: Options): {
+export function configFromOptions(options: GivenSettings): {
   readonly config: Settings;
   readonly notes: readonly LogNote[];
 } {
@@ -65,12 +77,12 @@ export function configFromOptions(options: Options): {
 }
 
 /** Drops options that are undefined, so that their defaults apply. */
-function definedOnly(options: Options): Options {
+function definedOnly(options: GivenSettings): GivenSettings {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 }
 
 /** Checks option names and types at run time, for callers in plain JavaScript. */
-function checkShapes(given: Options, defaults: Draft): void {
+function checkShapes(given: GivenSettings, defaults: Draft): void {
   for (const [name, value] of Object.entries(given)) {
     if (!Object.hasOwn(defaults, name) || NOT_OPTIONS.includes(name)) {
       const options = Object.keys(defaults).filter((other) => !NOT_OPTIONS.includes(other));

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { featureGatesKind, noFeatureGates } from './kinds.ts';
-import { configFromOptions, type Options } from './options.ts';
+import { configFromOptions, type GivenSettings } from './options.ts';
 import {
   bootstrapProblem,
   compactionOf,
@@ -12,14 +12,14 @@ import {
   startFields,
 } from './start.ts';
 
-const base: Options = {
+const base: GivenSettings = {
   name: 'm',
   dataDir: 'd',
   listenPeerUrls: ['http://127.0.0.1:23972'],
   listenClientUrls: ['http://127.0.0.1:23971'],
 };
 
-function config(options: Options = {}) {
+function config(options: GivenSettings = {}) {
   return configFromOptions({ ...base, ...options }).config;
 }
 
@@ -39,7 +39,7 @@ describe("building a configuration from an embedding program's options", () => {
   });
 
   it('treats undefined as not given', () => {
-    const options = { snapshotCount: undefined } as unknown as Options;
+    const options = { snapshotCount: undefined } as unknown as GivenSettings;
     expect(config(options).snapshotCount).toBe(10_000);
   });
 });

@@ -183,17 +183,13 @@ it('JWT verification rejects invalid claims, algorithms and encodings with the m
       'abcde.c.d',
       `${malformed}could not base64 decode header: illegal base64 data at input byte 4`,
     ],
-    ['..', `${malformed}could not JSON decode header: unexpected end of JSON input`],
+    ['..', `${malformed}could not JSON decode header: invalid JSON`],
     [
       forge('[]', CLAIMS),
       `${malformed}could not JSON decode header: ` +
         'json: cannot unmarshal array into Go value of type map[string]interface {}',
     ],
-    [
-      forge('nope', CLAIMS),
-      `${malformed}could not JSON decode header: ` +
-        "invalid character 'o' in literal null (expecting 'u')",
-    ],
+    [forge('nope', CLAIMS), `${malformed}could not JSON decode header: invalid JSON`],
     [
       forge(HEADER, '3'),
       `${malformed}could not JSON decode claim: ` +

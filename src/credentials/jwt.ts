@@ -23,7 +23,6 @@ import type { TokenInfo, TokenProvider } from '../auth/token-provider.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { readPem, whyUnread, writePem } from '../config/pem.ts';
-import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import { goJson } from '../go-forms/json-text.ts';
 import type { Log } from '../log/log.ts';
 
@@ -182,9 +181,7 @@ function readObject(what: string, segment: string, goType: string): Claims {
   try {
     value = JSON.parse(text);
   } catch {
-    const fault = jsonSyntaxError(text) ?? 'unexpected EOF';
-    const ended = fault === 'unexpected EOF';
-    throw new TokenFault(malformed + (ended ? 'unexpected end of JSON input' : fault));
+    throw new TokenFault(`${malformed}invalid JSON`);
   }
   if (value === null) return {};
   if (typeof value === 'object' && !Array.isArray(value)) return value as Claims;

@@ -191,7 +191,7 @@ const JOINING =
 
 it.each([
   ['help', 0, /--listen-client-urls/],
-  ['help dev', 0, /^usage: etcd-node dev/],
+  ['help dev', 0, /^ {2}etcd-node dev /m],
   ['version', 0, /^etcd Version: /],
   ['put a b', 1, /^Unknown command "put".*use etcdctl/ms],
   ['gateway start --listen-addr=ADDRESS --endpoints=127.0.0.1:1', 1, /^Hint: .*--listen-addr/m],

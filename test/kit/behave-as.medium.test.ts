@@ -32,18 +32,23 @@ async function advanceInTicks(cluster: EtcdCluster, seconds: number) {
   for (let ticks = 0; ticks < seconds * 10; ticks++) await cluster.advance('100ms');
 }
 
-it('startEtcd() rejects an unknown behaveAs value, and one that contradicts extBehaveAs', async () => {
+it('startEtcd() rejects an unknown behaveAs value', async () => {
   await expect(startEtcd({ behaveAs: '3.5' as '3.7' })).rejects.toThrow(
     'option behaveAs must be one of etcd-node, 3.7, not 3.5',
   );
   await expect(startEtcd({ behaveAs: 3.7 as never })).rejects.toThrow('not the number 3.7');
-  await expect(startEtcd({ extBehaveAs: '3.5' })).rejects.toThrow(
-    '--ext-behave-as must be etcd-node or 3.7 (set to "3.5")',
-  );
-  await expect(startEtcd({ behaveAs: '3.7', extBehaveAs: 'etcd-node' })).rejects.toThrow(
-    'contradict',
-  );
 });
+
+it.each([
+  ['extBehaveAs', '3.7', 'behaveAs'],
+  ['extOrderSeed', 1, 'orderSeed'],
+  ['logLevel', 'debug', 'log'],
+])(
+  "startEtcd() refuses the server's setting %s, and names its own option",
+  async (name, value, own) => {
+    await expect(startEtcd({ [name]: value })).rejects.toThrow(`did you mean ${own}?`);
+  },
+);
 
 describe('with behaveAs 3.7 and a paused leader', () => {
   it('a follower times out a write and a lease renewal, and fails a read with "leader changed"', async () => {

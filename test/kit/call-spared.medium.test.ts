@@ -82,7 +82,7 @@ it('the call log flags only the first of two renewals on a stream as one that et
   expect(calls.map(({ spared }) => spared)).toEqual([RENEWAL, undefined]);
 });
 
-it.each([{ behaveAs: 'etcd-node' }, { extBehaveAs: 'etcd-node' }] as const)(
+it.each([{ behaveAs: 'etcd-node' }] as const)(
   'the call log does not flag calls that etcd would have failed if the option %j is set explicitly',
   async (options) => {
     await using started = await withLease(options);

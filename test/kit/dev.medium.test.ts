@@ -103,7 +103,7 @@ it('etcd-node dev prints its usage and exits with 2 for invalid arguments', asyn
   for (const wrong of [['--port=x'], ['a', 'b'], ['--seed=a', 'b'], ['--no-such-flag']]) {
     const program = start([...ETCD, 'dev', ...wrong]);
     expect((await program.end()).code).toBe(2);
-    expect(program.log).toMatch(/^usage: etcd-node dev/);
+    expect(program.log).toMatch(/^Error: /);
   }
   const program = start([...ETCD, 'dev', '--help']);
   expect((await program.end()).code).toBe(0);

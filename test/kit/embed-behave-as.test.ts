@@ -61,7 +61,6 @@ it('the control API rejects an unknown or numeric behaveAs', async () => {
 it.each([
   [{}, 1],
   [{ behaveAs: '3.7' }, 2],
-  [{ extBehaveAs: '3.7' }, 2],
   [{ behaveAs: '3.7', heartbeatInterval: 20, electionTimeout: 200 }, 1],
 ] as const)(
   'with the options %j, the election timeout gives a minimum lease TTL of %i s',

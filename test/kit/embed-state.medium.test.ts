@@ -7,7 +7,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import type { LeaseId } from '../../src/base/types.ts';
 import { connect, startCluster, startEtcd } from '../../src/index.ts';
 
 let dataDir = '';
@@ -118,18 +117,8 @@ describe('credentials', () => {
   });
 });
 
-describe('code written for earlier releases', () => {
-  it('can call the lease, auth and maintenance services through etcd.services', async () => {
-    await using etcd = await startEtcd({ logger: 'zap' });
-    const { lease, auth, maintenance, watch } = etcd.services;
-    const { id } = await lease.grant({ id: 7n as LeaseId, ttl: 60 });
-    expect((await lease.leases({})).leases).toEqual([{ id }]);
-    expect((await auth.status({})).enabled).toBe(false);
-    expect(maintenance.status().leader).toBe(BigInt(`0x${etcd.memberId}`));
-    expect([watch.streamCount, watch.methods.length]).toEqual([0, 1]);
-  });
-
-  it('keeps its relative dataDir after chdir, and gets one warning if default.etcd is ignored', async () => {
+describe('a relative dataDir', () => {
+  it('stays the same after chdir, and is created only for a member on disk', async () => {
     const script = `
       import { startCluster, startEtcd } from '${new URL('../../dist/index.mjs', import.meta.url)}';
       for (const options of [{ memory: false }, { memory: true, dataDir: 'unused' }, {}, {}]) {
@@ -143,9 +132,8 @@ describe('code written for earlier releases', () => {
       console.log(await (await cluster.restart('m1')).client.get('a'));
       await cluster.close();`;
     const words = ['--input-type=module', '-e', script];
-    const { stdout, stderr } = await promisify(execFile)(process.execPath, words, { cwd: dataDir });
+    const { stdout } = await promisify(execFile)(process.execPath, words, { cwd: dataDir });
     expect(stdout).toBe('kept\n');
-    expect(stderr.match(/ignores .*default\.etcd/g)).toHaveLength(1);
     expect((await readdir(dataDir)).sort()).toEqual(['default.etcd', 'relative']);
   });
 });

@@ -18,7 +18,6 @@ const logger = { debug() {}, info() {}, warn() {}, error() {}, fatal() {} };
 it.each<[EtcdOptions, string]>([
   [{ socketReusePort: true }, 'socketReusePort has no effect in etcd-node'],
   [{ logger, logOutputs: ['stdout'] }, 'logOutputs has no effect together with logger'],
-  [{ log: 'fatal', logLevel: 'debug' }, 'logLevel has no effect together with log'],
   [
     { logRotationConfigJson: '{}' },
     'logRotationConfigJson has no effect without enableLogRotation',
@@ -53,6 +52,7 @@ describe('the log options', () => {
 describe('a duration as text', () => {
   it('is accepted by exactly the options whose type allows it', () => {
     for (const flag of flagNames.filter((name) => typeof specOf(name).default === 'number')) {
+      if (flag === 'ext-order-seed') continue;
       const name = settingName(flag);
       const isTyped = /(Interval|Timeout|Time|Duration|Ttl)$/.test(name);
       const number = name === 'authTokenTtl' ? 3600 : 3_600_000;

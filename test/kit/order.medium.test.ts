@@ -244,6 +244,5 @@ describe('the orderSeed that randomizes the order of concurrent events', () => {
     vi.stubEnv('ETCD_NODE_ORDER_SEED', 'x');
     await expect(startEtcd()).rejects.toThrow('ETCD_NODE_ORDER_SEED must be a whole number');
     await expect(startEtcd({ orderSeed: -1 })).rejects.toThrow('orderSeed must be a whole number');
-    await expect(startEtcd({ orderSeed: 1, extOrderSeed: 2 })).rejects.toThrow('contradict');
   });
 });

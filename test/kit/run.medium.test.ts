@@ -99,11 +99,12 @@ it.each([
   ['--env URL', '--env takes NAME=VALUE'],
   ['--env CA={ETCD_CACERT}', '--env has no value for {ETCD_CACERT}, only for {url}, {host}'],
   ['--omit-env ETCD_ENDPOINT', '--omit-env "ETCD_ENDPOINT" matches none of ETCD_ENDPOINTS, '],
-  ['--members 1 --no-such-flag', 'unknown flag --no-such-flag'],
+  ['--members 1 --no-such-flag', 'unknown flag: --no-such-flag'],
   ['--members 1 extra', 'unexpected argument extra'],
-  ['--members=1.5', '--members must be a whole number from 1 to 9'],
+  ['--members=10', '--members must be a whole number from 1 to 9'],
+  ['--ext-behave-as=3.7', 'use --behave-as'],
   ['--max-txn-ops=many', 'invalid value "many" for --max-txn-ops'],
-  ['--max-txn-ops', '--max-txn-ops needs a value'],
+  ['--max-txn-ops', 'needs an argument: --max-txn-ops'],
   ['--name=a', '--name cannot be used with this command'],
 ])('etcd-node run exits with 2 for the invalid flags "%s"', async (flags, message) => {
   await expect(run(...flags.split(' '), '--', process.execPath, '-v')).rejects.toMatchObject({

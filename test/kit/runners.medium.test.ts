@@ -304,9 +304,9 @@ describe('etcd-node run', () => {
   it('prints its usage, and exits with 127 for a missing program', async () => {
     await expect(etcdNode('pytest')).rejects.toMatchObject({
       code: 2,
-      stderr: expect.stringMatching(/^usage: /),
+      stderr: expect.stringMatching(/^Error: /),
     });
-    expect((await etcdNode('--help')).stdout).toMatch(/^usage: etcd-node run/);
+    expect((await etcdNode('--help')).stdout).toMatch(/^ {2}etcd-node run /m);
     await expect(etcdNode('--', join(tmpdir(), 'nothing'))).rejects.toMatchObject({ code: 127 });
   });
 });

@@ -703,9 +703,10 @@ it.each<[string, object]>([
 it('run and serve give their flags to the cluster, and to the stores of the control API', async () => {
   const words = ['--control', '--behave-as=3.7', '--order-seed=0', '--max-txn-ops=1'];
   const answers: unknown[] = [];
-  await withArguments(words, syntaxOf(''), (given) =>
+  await withArguments(words, syntaxOf('run', ''), (given) =>
     withCluster(
       given,
+      [],
       async ({ ETCD_CONTROL_URL: url = '', ETCD_CONTROL_TOKEN: token = '' }, cluster) => {
         const get = { request_range: { key: btoa('a') } };
         const store = await controlCaller({ url, token }).post('/stores');
@@ -837,7 +838,7 @@ it("a link's delays add up, and hold the traffic in each direction", async () =>
 });
 
 it("a cluster passes on every part of a fault, and reads a key's whole history", async () => {
-  await using cluster = await startCluster(1, { time: 'manual', seed: { a: '1' } });
+  await using cluster = await startCluster(2, { time: 'manual', seed: { a: '1' } });
   await cluster.client.put('ab', '');
   await cluster.client.delete('a');
   await cluster.client.put('a', '2');
@@ -852,7 +853,8 @@ it("a cluster passes on every part of a fault, and reads a key's whole history",
   const add = vi.spyOn(FaultSet.prototype, 'add');
   onTestFinished(() => add.mockRestore());
   link.delay('1.5s');
-  cluster.disturb('m1', 'm1', { delay: '2m' });
+  cluster.disturb('m1', 'm2', { delay: '2m' });
+  expect(() => cluster.disturb('m1', 'm1', { delay: '2m' })).toThrow('two different members');
   cluster.disturbDisk('m1', { delay: 70, error: 'EIO' });
   expect(add.mock.calls.flat()).toMatchObject([
     { delayMs: 1500 },

@@ -118,7 +118,7 @@ describe('the archive', () => {
     const files = ['etcd', 'etcdctl', 'etcdutl'].map((name) => statSync(join(unpacked, name)));
     for (const file of files) expect(file).toMatchObject({ nlink: 3, mode: 0o100755, uid: 0 });
     expect(readdirSync(unpacked)).toEqual(expect.arrayContaining(['Documentation', 'README.md']));
-    expect(readdirSync(join(unpacked, 'Documentation'))).toContain('migrating.md');
+    expect(readdirSync(join(unpacked, 'Documentation/operating'))).toContain('migrating.md');
     expect(readFileSync(join(unpacked, 'LICENSE-node'), 'utf8')).toMatch(/^Node\.js is licensed/);
     const licenses = readFileSync(join(unpacked, 'licenses.txt'), 'utf8');
     expect(licenses).toContain('The LevelDB Authors');

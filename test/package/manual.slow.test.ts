@@ -21,7 +21,7 @@ it.each(Object.entries(UNPACK))('every link in the %s works', async (kind, unpac
   await run(['sh', '-ec', unpack, file], folder);
   const doc = join(folder, DOC);
   expect(deadLinksIn(doc)).toEqual([]);
-  const names = ['README.md', 'compat.md', 'migrating.md', 'upgrading.md', 'reference/flags.md'];
+  const names = ['README.md', 'operating/migrating.md', 'reference/flags.md'];
   expect(names.filter((name) => !existsSync(join(doc, name)))).toEqual([]);
 
   rmSync(join(doc, 'operating/recovery.md'));

@@ -64,7 +64,7 @@ it('its other calls need a token', async () => {
 it.each([
   ['a current Patroni', agent('4.1.6'), {}],
   ['another program', {}, {}],
-  ['an older Patroni with --ext-behave-as 3.7', headers, { extBehaveAs: '3.7' }],
+  ['an older Patroni with --ext-behave-as 3.7', headers, { behaveAs: '3.7' }],
 ] as const)("%s gets etcd's errors", async (_name, headers, options) => {
   const { etcd } = await withLease(options);
   for (const token of NO_LOGIN) {

@@ -24,7 +24,6 @@ import {
   untilNothingIsLeft,
   useLab,
 } from '../support/patroni-lab.ts';
-import { builtRelease } from '../support/releases.mjs';
 
 useLab();
 
@@ -149,9 +148,8 @@ postgresql:
     await launch([]).printed(/^Waiting for .*pg2 is down.*absent/m);
   });
 
-  it('starts from a lab directory that an earlier release created, even with a delayed replica', async () => {
-    const program = join(await builtRelease('0.3.0'), 'dist/etcd.js');
-    const old = launch(['--nodes', '2'], {}, [process.execPath, program]);
+  it('starts again from its directory, even with a delayed replica', async () => {
+    const old = launch(['--nodes', '2']);
     await old.printed(/^Commands/m);
     await sql("create table t as select 'kept' as word");
     await ask('stop');

@@ -63,7 +63,7 @@ describe('the built package', () => {
 
   it("documents the server's options as a list, without their computed types", () => {
     const text = pages().get('api/server-options.md');
-    expect(text?.match(/^## .*/gm)).toEqual(['## Options', '## WithDurations']);
+    expect(text?.match(/^## .*/gm)).toEqual(['## Options']);
     expect(text).not.toMatch(/Computed|keyof/);
   });
 

@@ -16,7 +16,8 @@ This page lists every setting of the server, in the order of \`etcd-node --help\
 [some extensions](#extensions-that-etcd-does-not-have). \`--version\` prints the version.
 
 Each flag is also an environment variable (\`ETCD_DATA_DIR\`), a camelCase option
-(\`startEtcd({ dataDir })\`) and a key in the configuration file.
+(\`startEtcd({ dataDir })\`) and a key in the configuration file. In the test kit, \`--log-level\`, \`--ext-behave-as\` and
+\`--ext-order-seed\` are \`log\`, \`behaveAs\` and \`orderSeed\`.
 
 Most flags of etcd 3.4 to 3.6 that 3.7 removed are translated or ignored, with a warning. Those
 that ask for v2 discovery or the v2 proxy [fail the start](compat.md#configuration).

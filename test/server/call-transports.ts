@@ -30,7 +30,7 @@ async function openGrpc(url: string, defer: Defer): Promise<Send> {
   const channel = await systemRuntime.openChannel(url, {
     tls: undefined,
     keepAlive: { intervalMs: 60_000, timeoutMs: 60_000 },
-    answerBytesMax: undefined,
+    responseBytesMax: undefined,
   });
   defer(() => channel.close());
   await channel.connect();

@@ -117,12 +117,17 @@ function unknownCommand(path: Path, word: string): UsageError {
 }
 
 function callOf(path: Path, { values, positional: args, dashAt }: Parsed): ParsedCommand['call'] {
-  const flag = (name: string): string => values.get(name) ?? defaultOf(longFlag(path, name));
+  const flag = (name: string): string => {
+    const given = values.get(name);
+    if (given === undefined) return defaultOf(longFlag(path, name));
+    return longFlag(path, name)?.kind === 'strings' ? given.join() : (given.at(-1) ?? '');
+  };
   return {
     args,
     dashAt,
     inherited: inheritedFlags(path),
     flag,
+    every: (name) => values.get(name) ?? [],
     isSet: (name) => flag(name) === 'true',
     isGiven: (name) => values.has(name),
   };
@@ -158,14 +163,14 @@ function withHelp(tree: Program): Program {
 }
 
 interface Parsed {
-  readonly values: ReadonlyMap<string, string>;
+  readonly values: ReadonlyMap<string, readonly string[]>;
   readonly positional: readonly string[];
   readonly dashAt: number | null;
 }
 
 /** Splits `args` into flag values and positional arguments, or returns an error message. */
 function parse(path: Path, args: readonly string[]): Parsed | string {
-  const values = new Map<string, string>();
+  const values = new Map<string, string[]>();
   const positional: string[] = [];
   const rest = [...args];
   let dashAt: number | null = null;
@@ -191,7 +196,7 @@ function parseLong(
   path: Path,
   arg: string,
   rest: string[],
-  values: Map<string, string>,
+  values: Map<string, string[]>,
 ): string | null {
   const [name = '', ...parts] = arg.slice(2).split('=');
   if (name === '' || name.startsWith('-')) return `bad flag syntax: ${arg}`;
@@ -201,7 +206,7 @@ function parseLong(
     return `unknown flag: --${name}${suggestFlag(name, known)}`;
   }
   const given = arg.includes('=') ? parts.join('=') : undefined;
-  const value = given ?? (flag.kind === 'bool' ? 'true' : rest.shift());
+  const value = given ?? flag.implied ?? (flag.kind === 'bool' ? 'true' : rest.shift());
   if (value === undefined) return `flag needs an argument: --${name}`;
   return set(flag, value, values);
 }
@@ -210,7 +215,7 @@ function parseShort(
   path: Path,
   arg: string,
   rest: string[],
-  values: Map<string, string>,
+  values: Map<string, string[]>,
 ): string | null {
   for (let letters = arg.slice(1); letters !== ''; ) {
     const letter = letters[0] ?? '';
@@ -218,7 +223,7 @@ function parseShort(
     if (flag === undefined) return `unknown shorthand flag: ${goRune(letter)} in -${letters}`;
     const tail = letters.slice(1);
     if (flag.kind === 'bool' && !tail.startsWith('=')) {
-      values.set(flag.name, 'true');
+      set(flag, 'true', values);
       letters = tail;
       continue;
     }
@@ -234,15 +239,14 @@ function goRune(letter: string): string {
   return `'${letter}'`;
 }
 
-function set(flag: Flag, text: string, values: Map<string, string>): string | null {
+function set(flag: Flag, text: string, values: Map<string, string[]>): string | null {
   const read = readValue(flag, text);
   if ('problem' in read) {
     const short = flag.shorthand === undefined ? '' : `-${flag.shorthand}, `;
     const place = goQuote(`${short}--${flag.name}`);
     return `invalid argument ${goQuote(text)} for ${place} flag: ${read.problem}`;
   }
-  const before = flag.kind === 'strings' ? values.get(flag.name) : undefined;
-  values.set(flag.name, before === undefined ? read.value : `${before},${read.value}`);
+  values.set(flag.name, [...(values.get(flag.name) ?? []), read.value]);
   return null;
 }
 
@@ -293,14 +297,14 @@ function bytesProblem(path: Path, { values, positional: args, dashAt }: Parsed):
     if (!ESCAPED_BYTE.test(arg) || last(path).takesBytes?.(i, { args, dashAt })) continue;
     return `argument ${i + 1} of "${commandPath(path)}" is not valid UTF-8`;
   }
-  for (const [name, value] of values) {
-    if (!ESCAPED_BYTE.test(value) || longFlag(path, name)?.takesBytes) continue;
+  for (const [name, given] of values) {
+    if (!ESCAPED_BYTE.test(given.join()) || longFlag(path, name)?.takesBytes) continue;
     return `the value of --${name} is not valid UTF-8`;
   }
   return null;
 }
 
-function requiredProblem(path: Path, values: ReadonlyMap<string, string>): string | null {
+function requiredProblem(path: Path, values: Parsed['values']): string | null {
   const flags = allFlags(path);
   if (flags.some(({ name, waivesRequired }) => waivesRequired === true && values.has(name)))
     return null;

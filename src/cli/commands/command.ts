@@ -12,6 +12,10 @@ export interface Flag {
   /** The values that shell completion offers. */
   readonly values?: readonly string[];
   readonly isDirectory?: boolean;
+  /** The value if the flag is given without `=`. It then never takes the next word. */
+  readonly implied?: string;
+  /** Help does not list the flag. */
+  readonly isHidden?: boolean;
   /** The value is part of a key, so it need not be UTF-8. */
   readonly takesBytes?: boolean;
 }
@@ -81,6 +85,8 @@ export interface Call {
   /** The flags inherited from parent commands. */
   readonly inherited: readonly Flag[];
   readonly flag: (name: string) => string;
+  /** Each value of a flag that may be repeated. */
+  readonly every: (name: string) => readonly string[];
   readonly isSet: (name: string) => boolean;
   /** Whether the user set the flag explicitly, to any value. */
   readonly isGiven: (name: string) => boolean;

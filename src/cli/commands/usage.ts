@@ -35,7 +35,7 @@ export function usageOf(path: Path, flags: readonly Flag[] = ownFlags(path)): st
   if (examples !== undefined) text += `\nExamples:\n${examples}\n`;
   if (commands.length > 0) text += commandLists(path, commands);
   const isHidden = path.length === 1 && helpFooter !== undefined;
-  if (!isHidden) text += `\nFlags:\n${flagLines(flags)}`;
+  if (!isHidden) text += `\nFlags:\n${flagLines(flags.filter((flag) => !flag.isHidden))}`;
   const inherited = inheritedFlags(path);
   const shown = inherited.filter((flag) => helpFooter === undefined || !isOf(path[0], flag));
   if (shown.length > 0) text += `\nGlobal Flags:\n${flagLines(shown)}`;
@@ -53,7 +53,7 @@ export function useLine(path: Path): string {
   const { use, args } = last(path);
   const parents = path.slice(0, -1).map(nameOf);
   // As in etcd, a command with a fixed list of valid arguments omits "[flags]".
-  const flags = Array.isArray(args) ? '' : ' [flags]';
+  const flags = Array.isArray(args) || use.includes('[flags]') ? '' : ' [flags]';
   return `${[...parents, use].join(' ')}${flags}`;
 }
 

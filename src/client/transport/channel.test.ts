@@ -63,7 +63,7 @@ const CALM = constants.NGHTTP2_ENHANCE_YOUR_CALM;
 const OPTIONS = {
   tls: undefined,
   keepAlive: { intervalMs: 600_000, timeoutMs: 600_000 },
-  answerBytesMax: 10,
+  responseBytesMax: 10,
 };
 
 it.each([

@@ -50,7 +50,7 @@ class GrpcChannel implements Channel {
   peer: Peer | null = null;
 
   constructor(url: string, options: ChannelOptions) {
-    const { tls, keepAlive, answerBytesMax = -1, proxyEnv = {}, address } = options;
+    const { tls, keepAlive, responseBytesMax = -1, proxyEnv = {}, address } = options;
     this.#address = addressOf(url, tls !== undefined, proxyEnv, address);
     const { authority, host, isSecure, proxy } = this.#address;
     this.#mistake = isSecure && tls ? mistakeIn(tls) : null;
@@ -64,7 +64,7 @@ class GrpcChannel implements Channel {
       if (proxy !== null) await tunnelOn(socket, proxy, authority);
     });
     this.#channel = new grpc.Channel(targetOf(this.#address), credentials, {
-      'grpc.max_receive_message_length': answerBytesMax,
+      'grpc.max_receive_message_length': responseBytesMax,
       'grpc.max_send_message_length': -1,
       'grpc-node.flow_control_window': options.windowBytes ?? WINDOW_BYTES,
       'grpc.initial_reconnect_backoff_ms': 50,

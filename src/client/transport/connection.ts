@@ -76,7 +76,7 @@ export class Connection implements Streamer {
     runtime: Partial<ClientRuntime> = {},
   ) {
     if (urls.length === 0) throw new TypeError('connect needs the URL of at least one endpoint');
-    const { tls, keepAlive = KEEP_ALIVE, answerBytesMax, timeoutMs = TIMEOUT_MS } = options;
+    const { tls, keepAlive = KEEP_ALIVE, responseBytesMax, timeoutMs = TIMEOUT_MS } = options;
     checkTimeout(timeoutMs);
     this.#options = options;
     this.timeoutMs = timeoutMs;
@@ -86,7 +86,12 @@ export class Connection implements Streamer {
     this.waits = new Waits(this.runtime.clock);
     this.login = new Login(options, this.waits);
     this.endpoints = new Endpoints(urls, this.waits, (url) =>
-      this.runtime.openChannel(url, { tls, keepAlive, answerBytesMax, proxyEnv: options.proxyEnv }),
+      this.runtime.openChannel(url, {
+        tls,
+        keepAlive,
+        responseBytesMax,
+        proxyEnv: options.proxyEnv,
+      }),
     );
     this.#stopResets = this.runtime.onReset?.((error) => {
       this.waits.interrupt(error);

@@ -11,6 +11,9 @@ import { checkEffect } from './checks.ts';
 import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
 
+/** The default for how many stores and clusters may be open at once. */
+export const STORES_MAX = 100;
+
 /**
  * The maximum number of stores, and of links and faults per store or cluster. To make room for a
  * new fault, the registry may forget one that has affected traffic and has been cleared.

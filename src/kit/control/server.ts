@@ -12,7 +12,7 @@ import { startEtcd } from '../embed/member.ts';
 import { ControlError } from './errors.ts';
 import { OPENAPI_PATH, openApi } from './openapi.ts';
 import { PROCESS_ROUTES, ProcessState } from './process-routes.ts';
-import { Registry } from './registry.ts';
+import { Registry, STORES_MAX } from './registry.ts';
 import { findRoute } from './routes.ts';
 import { dropNulls, validate } from './validate.ts';
 
@@ -33,7 +33,6 @@ interface Control extends AsyncDisposable {
   adopt(cluster: EtcdCluster): string;
 }
 
-export const STORES_MAX = 100;
 const FIXED = { memory: true, keepLog: true } as const;
 const LINKS_MAX = 100;
 const FAULTS_MAX = 1000;

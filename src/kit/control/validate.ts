@@ -1,62 +1,28 @@
 /** Checks a JSON value against a schema, with errors that name the field. */
 
+import { Ajv, type ErrorObject } from 'ajv';
 import { ValueError } from '../../base/value-error.ts';
 import { shownKey } from '../../config/key-file.ts';
-import { shapeOf } from '../../config/options.ts';
-import { type JsonType, orNull, type Schema } from '../embed/remote/schemas.ts';
+import { orNull, type Schema } from '../embed/remote/schemas.ts';
 
-const SHAPES: Readonly<Record<JsonType, string>> = {
-  string: 'a string',
-  number: 'a number',
-  integer: 'an integer',
-  boolean: 'a boolean',
-  object: 'an object',
-  array: 'an array',
-  null: 'null',
-};
+/** Ajv compiles each schema on its first use. Ours are constants, which it need not check. */
+const ajv = new Ajv({ verbose: true, allowUnionTypes: true, meta: false, validateSchema: false });
 
-/**
- * Throws a `ValueError` unless `value` matches `schema`. `path` names the value in the error, and
- * is empty for the whole request body.
- */
-export function validate(schema: Schema, value: unknown, path = ''): void {
-  const refuse = (wanted: string, found: unknown): never => {
-    throw new ValueError(`${path || 'the body'} must be ${wanted}, not ${found}`);
-  };
-  const shapes = [schema.type].flat().map((type) => SHAPES[type]);
-  const isInteger = Number.isSafeInteger(value) && shapes.includes(SHAPES.integer);
-  if (!isInteger && !shapes.includes(shapeOf(value))) {
-    const isFraction = typeof value === 'number' && shapes.includes(SHAPES.integer);
-    const hint = schema.description === undefined || isFraction ? '' : ` (${schema.description})`;
-    refuse(shapes.join(' or ') + hint, typeof value === 'number' ? value : shapeOf(value));
-  }
-  if (typeof value === 'string') {
-    if (schema.enum?.includes(value) === false) {
-      refuse(`one of ${schema.enum.join(', ')}`, shownKey(value));
-    }
-  } else if (typeof value === 'number') {
-    if (value < (schema.minimum ?? value)) refuse(`at least ${schema.minimum}`, value);
-    if (value > (schema.maximum ?? value)) refuse(`at most ${schema.maximum}`, value);
-  } else if (Array.isArray(value)) {
-    for (const [i, item] of value.entries()) {
-      if (schema.items !== undefined) validate(schema.items, item, `${path}[${i}]`);
-    }
-  } else if (typeof value === 'object' && value !== null) validateFields(schema, value, path);
+/** Throws a `ValueError` unless the request body `value` matches `schema`. */
+export function validate(schema: Schema, value: unknown): void {
+  const [error] = ajv.validate(schema, value) ? [] : (ajv.errors ?? []);
+  if (error !== undefined) throw new ValueError(textOf(error));
 }
 
-function validateFields(schema: Schema, object: object, path: string): void {
-  const { properties = {}, required = [], additionalProperties } = schema;
-  const pathOf = (name: string): string => (path === '' ? '' : `${path}.`) + shownKey(name);
-  for (const [name, value] of Object.entries(object)) {
-    const field = Object.hasOwn(properties, name) ? properties[name] : additionalProperties;
-    if (field === false) {
-      const known = Object.keys(properties).join(', ') || 'none';
-      throw new ValueError(`unknown field ${pathOf(name)}: expected ${known}`);
-    }
-    if (field !== undefined) validate(field, value, pathOf(name));
+function textOf({ instancePath, keyword, params, message, parentSchema }: ErrorObject): string {
+  const path = instancePath.slice(1);
+  if (keyword === 'additionalProperties') {
+    const name = (path && `${path}/`) + params['additionalProperty'];
+    const known = Object.keys(parentSchema?.['properties'] ?? {}).join(', ') || 'none';
+    return `unknown field ${shownKey(name)}: expected ${known}`;
   }
-  const missing = required.find((name) => !Object.hasOwn(object, name));
-  if (missing !== undefined) throw new ValueError(`missing field ${pathOf(missing)}`);
+  const hint = params['allowedValues']?.join(', ') ?? parentSchema?.['description'];
+  return `${path ? shownKey(path) : 'the body'} ${message}${hint ? ` (${hint})` : ''}`;
 }
 
 /** Removes the optional fields that are null, which is how many JSON libraries omit a field. */

@@ -13,29 +13,31 @@ import { ListenError } from '../../server/front/listener.ts';
 import { type Etcd, startEtcd } from '../embed/member.ts';
 import {
   type Arguments,
+  KIT_FLAGS,
+  type KitFlags,
+  kitOptionsOf,
   type Syntax,
-  TEXT,
-  UsageError,
+  usageError,
   wholeNumber,
   withArguments,
 } from './arguments.ts';
 
-interface Own {
+interface Own extends KitFlags {
   readonly port: number;
-  readonly seed: string;
 }
 
 const SYNTAX: Syntax<Own> = {
-  usage: `usage: ${programName()} dev [flags] [server flags] [<seed file>]
-
-Starts an in-memory member on 127.0.0.1 with the web UI, and prints up to 20 changes a second.
-
-  --port <number>  The client port. Default: 2379, or a free port if that is in use.
-  --seed <file>    Initial keys, from a .json, .yaml or .db file.
-
-See ${programName()} --help for server flags.
-`,
-  ownFlags: { port: wholeNumber(0, 65_535), seed: TEXT },
+  use: 'dev [flags] [server flags] [<seed file>]',
+  long: `Starts an in-memory member on 127.0.0.1 with the web UI, and prints up to 20 changes a second.
+See ${programName()} --help for server flags.`,
+  ownFlags: {
+    ...KIT_FLAGS,
+    port: wholeNumber(
+      0,
+      65_535,
+      'the client port (default 2379, or a free port if that is in use)',
+    ),
+  },
   reserved: ['listen-client-urls'],
 };
 const PORT = 2379;
@@ -66,18 +68,19 @@ export function dev(words: readonly string[]): Promise<number> {
 }
 
 /** Starts the member. Without --port it uses 2379, or a free port if that is in use. */
-async function start({ own, options, positionals }: Arguments<Own>): Promise<Etcd> {
-  const { port } = own;
-  const [seed, extra] = own.seed === undefined ? positionals : [own.seed, ...positionals];
-  if (extra !== undefined) throw new UsageError(`unexpected argument ${extra}`);
+async function start({ own, options, call }: Arguments<Own>): Promise<Etcd> {
+  const { port, ...kit } = own;
+  const [seed, extra] = own.seed === undefined ? call.args : [own.seed, ...call.args];
+  if (extra !== undefined) throw usageError(`unexpected argument ${extra}`);
   const startAt = (chosen: number): Promise<Etcd> =>
     startEtcd({
       listenClientUrls: [`http://127.0.0.1:${chosen}`],
       memory: !options.dataDir && !options.walDir,
       extUi: true,
       keepAlive: true,
-      logLevel: 'error',
+      log: 'error',
       ...(seed === undefined ? {} : { seed }),
+      ...kitOptionsOf(kit),
       ...options,
     });
   try {

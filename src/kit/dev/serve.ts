@@ -7,11 +7,11 @@ import { stdio } from '../../platform/stdio.ts';
 import { withArguments } from './arguments.ts';
 import { syntaxOf, withCluster } from './test-cluster.ts';
 
-const SYNTAX = syntaxOf(`usage: ${programName()} serve [flags] [server flags]
-
-Starts an in-memory cluster, and prints ETCD_ENDPOINTS and the other variables as one line of JSON.
-It stops on SIGINT or SIGTERM, when its parent process exits, or when a pipe on stdin is closed.
-`);
+const SYNTAX = syntaxOf(
+  'serve [flags] [server flags]',
+  `Starts an in-memory cluster, and prints ETCD_ENDPOINTS and the other variables as one line of JSON.
+It stops on SIGINT or SIGTERM, when its parent process exits, or when a pipe on stdin is closed.`,
+);
 
 /** Runs `etcd-node serve` with the arguments `words`, and returns the exit code. */
 export function serve(words: readonly string[]): Promise<number> {
@@ -22,7 +22,7 @@ export function serve(words: readonly string[]): Promise<number> {
         signal.addEventListener('abort', () => resolve(signal.reason));
       }
     });
-    return withCluster(given, async (variables, { orderSeed }) => {
+    return withCluster(given, given.call.args, async (variables, { orderSeed }) => {
       stdio.out(`${JSON.stringify(variables)}\n`);
       stdio.err(`${programName()}: stopping: ${await stopped}\n`);
       if (!given.own.control) stdio.err(orderSeedLine(orderSeed));

@@ -1,7 +1,7 @@
 /** Builds the environment variables of `run` and `serve`, and parses `--env` and `--omit-env`. */
 
 import type { EtcdCluster } from '../embed/cluster.ts';
-import { type OwnFlag, UsageError } from './arguments.ts';
+import { type OwnFlag, usageError } from './arguments.ts';
 
 /** Environment variables for a child process. An undefined value unsets an inherited variable. */
 export type Variables = Readonly<Record<string, string | undefined>>;
@@ -22,21 +22,25 @@ const NAMES = [
 
 /** Parses `--env NAME=VALUE`. Placeholders such as `{url}` are filled in once the cluster runs. */
 export const ENV: OwnFlag<Readonly<Record<string, string>>> = {
+  usage:
+    'set NAME=VALUE, with {url}, {host} and {port} for those of the first member, and ' +
+    '{ETCD_ENDPOINTS} etc. for the variables named here; may be repeated',
   parse(text, flag, earlier) {
     const [, name, value = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
     if (name !== undefined) return { ...earlier, [name]: value };
-    throw new UsageError(`--${flag} takes NAME=VALUE, such as 'ETCD_URL={url}', not "${text}"`);
+    throw usageError(`--${flag} takes NAME=VALUE, such as 'ETCD_URL={url}', not "${text}"`);
   },
 };
 
 /** Parses `--omit-env PATTERNS` into the names of the variables that match. */
 export const OMIT_ENV: OwnFlag<readonly string[]> = {
+  usage: "leave out these of the variables named here, even if inherited, such as 'ETCDCTL_*'",
   parse(text, flag, earlier = []) {
     const names = text.split(',').flatMap((pattern) => {
       const form = /^[\w*]+$/.test(pattern) ? RegExp(`^${pattern.replace(/\*+/g, '.*')}$`) : null;
       const matching = NAMES.filter((name) => form?.test(name));
       if (matching.length > 0) return matching;
-      throw new UsageError(`--${flag} "${pattern}" matches none of ${NAMES.join(', ')}`);
+      throw usageError(`--${flag} "${pattern}" matches none of ${NAMES.join(', ')}`);
     });
     return [...earlier, ...names];
   },
@@ -84,6 +88,6 @@ function expand(text: string, placeholders: ReadonlyMap<string, string>): string
     const value = placeholders.get(name);
     if (value !== undefined) return value;
     const known = [...placeholders.keys()].map((each) => `{${each}}`).join(', ');
-    throw new UsageError(`--env has no value for ${placeholder}, only for ${known}`);
+    throw usageError(`--env has no value for ${placeholder}, only for ${known}`);
   });
 }

@@ -10,7 +10,6 @@ import type { ConnectOptions } from '../../client/transport/connection.ts';
 import type { WatchEvent } from '../../client/watch/watch.ts';
 import { MemberChanges } from '../../cluster/member-changes.ts';
 import { checkFields } from '../../config/check-fields.ts';
-import type { WithDurations } from '../../config/duration-options.ts';
 import { delayOf } from '../../config/durations.ts';
 import { silentLog } from '../../log/log.ts';
 import { ScopedCalls } from './calls/controls.ts';
@@ -164,8 +163,6 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * @throws `ValueError` without a quorum. `member(name).dump()` then reads a member's own copy.
    */
   dump<Value extends SeedValue = string>(): Promise<Record<string, Value>>;
-  /** Returns all keys and values. TypeScript uses this last overload for `ReturnType`. */
-  dump(): Promise<Record<string, string>>;
   /**
    * Returns the changes to a key that have not been compacted, oldest first.
    *
@@ -219,7 +216,7 @@ const FAST = { heartbeatInterval: 20, electionTimeout: 200 } as const;
  */
 export async function startCluster(
   size: number,
-  options: WithDurations<ClusterOptions> = {},
+  options: ClusterOptions = {},
 ): Promise<EtcdCluster> {
   if (!Number.isSafeInteger(size) || size < 1) {
     const given = typeof size === 'string' ? `the string "${size}"` : size;
@@ -445,9 +442,7 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     const { delay = 0, loss = 0 } = how;
     if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
     for (const name of [from, to]) this.#host(name);
-    // Only loss is refused when `from` equals `to`. A delay is accepted and does nothing, so that a
-    // test can loop over all pairs of members.
-    if (from === to && loss > 0) {
+    if (from === to) {
       throw new ValueError(`disturb() needs two different members, not ${to} twice`);
     }
     const fault = this.#replace(`${from} ${to}`, {

@@ -5,7 +5,7 @@ import { LOG_SETTINGS, type Plan } from './options.ts';
 import { warn } from './warnings.ts';
 
 /** Flags that have no effect, because only one of the behaviours that they select still exists. */
-const OBSOLETE = ['discovery-fallback', 'v2-deprecation', 'logger'] as const;
+const OBSOLETE = ['discovery-fallback', 'v2-deprecation'] as const;
 
 const CHOSEN_BY_CLUSTER = ['name', 'initialCluster', 'initialClusterState'] as const;
 
@@ -54,9 +54,6 @@ function* ignoredOptions({
   }
   for (const name of kit.logger === undefined ? [] : LOG_SETTINGS) {
     if (settings[name] !== undefined) yield [name, 'together with logger'];
-  }
-  if (kit.log !== undefined && kit.log !== (settings.logLevel ?? kit.log)) {
-    yield ['logLevel', 'together with log'];
   }
   if (settings.logRotationConfigJson !== undefined && settings.enableLogRotation !== true) {
     yield ['logRotationConfigJson', 'without enableLogRotation'];

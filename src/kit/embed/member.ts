@@ -9,7 +9,6 @@ import type { Text } from '../../client/kv/pairs.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
 import type { WatchEvent } from '../../client/watch/watch.ts';
 import type { MemberStep } from '../../cluster/member-changes.ts';
-import type { WithDurations } from '../../config/duration-options.ts';
 import type { Member } from '../../member/member.ts';
 import type { Registry } from '../../metrics/prom-registry.ts';
 import { ScopedCalls } from './calls/controls.ts';
@@ -19,7 +18,6 @@ import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
 import type { ServerLog } from './group/server-logs.ts';
 import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
-import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
 import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
@@ -55,12 +53,6 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * Pass it as the option `orderSeed` to repeat them. Null without `behaveAs: '3.7'`.
    */
   readonly orderSeed: number | null;
-  /**
-   * Calls the server's services directly.
-   *
-   * @deprecated Use `client` or `client.rpc`.
-   */
-  readonly services: LegacyServices;
   /**
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
@@ -147,8 +139,6 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * object, as in `etcdctl export`; write `dump<SeedValue>()` for such a store.
    */
   dump<Value extends SeedValue = string>(): Promise<Record<string, Value>>;
-  /** Returns all keys and values. TypeScript uses this last overload for `ReturnType`. */
-  dump(): Promise<Record<string, string>>;
   /** Returns the changes to a key that have not been compacted, oldest first. */
   history(key: Text): Promise<readonly WatchEvent[]>;
   /**
@@ -214,7 +204,7 @@ export type MembershipStep =
  * console.log(await etcd.client.get('mode')); // fast
  * ```
  */
-export async function startEtcd(options: WithDurations<EtcdOptions> = {}): Promise<Etcd> {
+export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
   const group = new Group(withDefaultDataDir(planOf(options)), false);
   const host = group.addHost();
   await group.start();
@@ -286,10 +276,6 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   get caFile(): string | null {
     return this.#group.certificate?.caFile ?? null;
-  }
-
-  get services(): LegacyServices {
-    return legacyServices(this.member.served);
   }
 
   advance(duration: string | number): Promise<void> {

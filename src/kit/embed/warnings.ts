@@ -28,7 +28,6 @@ export function warnOfDeviation(method: string, outcome: string): void {
     'ETCD_NODE_SPARED_CALL',
     `On etcd, a ${method} call would have ${outcome}. This server spared it that, so a test may ` +
       "pass here and fail on etcd. Pass behaveAs: '3.7' to meet etcd's errors, or " +
-      "behaveAs: 'etcd-node' to silence this warning. The flag of run and serve is --behave-as, " +
-      'and that of dev is --ext-behave-as.',
+      "behaveAs: 'etcd-node' to silence this warning. The flag of dev, run and serve is --behave-as.",
   );
 }

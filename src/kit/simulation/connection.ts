@@ -117,7 +117,7 @@ export class Connection {
 
   call(path: string, metadata: Metadata, listener: StreamListener): ChannelStream {
     const { proc, network } = this.#origin;
-    const { answerBytesMax = Number.POSITIVE_INFINITY } = this.#options;
+    const { responseBytesMax = Number.POSITIVE_INFINITY } = this.#options;
     const method = must(this.#frontend.methods.get(path), 'members serve every client method');
     const caller = remoteCaller(metadata);
     caller.onDeviation = (outcome) => this.#origin.onDeviation(rpcName(path), outcome);
@@ -129,7 +129,7 @@ export class Connection {
     this.#calls.add(fail);
     const receiver: StreamListener = {
       message: (response) => {
-        if (response.length > answerBytesMax) fail(tooLarge(response.length, answerBytesMax));
+        if (response.length > responseBytesMax) fail(tooLarge(response.length, responseBytesMax));
         if (!this.#calls.has(fail)) return;
         listener.message(response);
         this.#origin.onProgress('arrival', rpcName(path));

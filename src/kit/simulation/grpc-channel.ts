@@ -38,7 +38,7 @@ export function channelOptionsOf(options: Readonly<Record<string, unknown>>): Ch
       intervalMs: setting('keepalive_time_ms', -1) ?? NEVER_MS,
       timeoutMs: setting('keepalive_timeout_ms', 20_000) ?? NEVER_MS,
     },
-    answerBytesMax: setting('max_receive_message_length', 4 * 1024 * 1024),
+    responseBytesMax: setting('max_receive_message_length', 4 * 1024 * 1024),
   };
 }
 

@@ -68,7 +68,7 @@ it.each([
   ['nodes: 2', 'node-config: {pg4: {}}', /line 3: pg4 is not one of/],
   ['nodes: 2', 'allow-commands: true', /line 3: unknown key/],
   ['nodes: 2', 'patroni: ./program', /line 3: unknown key/],
-  ['  - until', '\t- until', /line 7: a tab/],
+  ['  - until', '\t- until', /line 7: Tabs/],
 ])(
   'the scenario parser reports an error if "%s" in a valid file is replaced with %j',
   (from, to, error) => {

@@ -522,7 +522,7 @@ describe('a streaming call', () => {
     );
     const bad = await post('/v3/maintenance/snapshot', '{x');
     expect(JSON.parse(bad.body)).toMatchObject({
-      message: "invalid character 'x' looking for beginning of object key string",
+      message: 'proto: syntax error (line 1:2): unexpected token x',
     });
   });
 });

@@ -230,8 +230,8 @@ export const mutations = {
   'a watcher that catches up goes live too early': [
     {
       file: 'src/mvcc/watch-hub.ts',
-      from: 'if (watcher.nextRevision > this.#store.revision) return this.#goLive(watcher);',
-      to: 'if (watcher.nextRevision >= this.#store.revision) return this.#goLive(watcher);',
+      from: 'if (watcher.nextRevision > this.#store.revision) this.#goLive(watcher);',
+      to: 'if (watcher.nextRevision >= this.#store.revision) this.#goLive(watcher);',
     },
   ],
   'the mark of an older state follows that of a state that was received': [

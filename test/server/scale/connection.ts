@@ -13,7 +13,7 @@ export class Connection {
   readonly #channel: SocketChannel;
 
   private constructor(url: string) {
-    const options = { keepAlive, tls: undefined, answerBytesMax: undefined };
+    const options = { keepAlive, tls: undefined, responseBytesMax: undefined };
     this.#channel = new SocketChannel(url, options, console);
   }
 

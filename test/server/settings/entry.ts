@@ -2,6 +2,7 @@
 import { expect } from 'vitest';
 import { type FlagName, settingName } from '../../../src/config/flags.ts';
 import type { EtcdOptions } from '../../../src/index.ts';
+import { KIT_NAMES } from '../../../src/kit/embed/options.ts';
 
 /** Starts a member with the one setting in `setting`, and returns what is seen from outside. */
 export type Observer = (setting: EtcdOptions) => Promise<unknown>;
@@ -47,7 +48,7 @@ export function noEffect(reason: string): Entry {
 export async function checkEffect(flag: FlagName, { kind, observe, cases }: Effect): Promise<void> {
   const run = async ([value]: Case): Promise<Case> => [
     value,
-    await observe({ [settingName(flag)]: value }),
+    await observe({ [KIT_NAMES[settingName(flag)] ?? settingName(flag)]: value }),
   ];
   const results: Case[] = [];
   if (kind === 'real-time effect') results.push(...(await Promise.all(cases.map(run))));

@@ -36,5 +36,7 @@ it('the test kit warns of exactly the settings that have no effect', () => {
   );
   const withoutEffect = entriesOf('no effect').map(([flag]) => flag);
   // A user who asks for SO_REUSEADDR gets it, and needs no warning.
-  expect(warned).toEqual(withoutEffect.filter((flag) => flag !== 'socket-reuse-address'));
+  // In the kit, `logger` is a logger.
+  const unwarned = ['socket-reuse-address', 'logger'];
+  expect(warned).toEqual(withoutEffect.filter((flag) => !unwarned.includes(flag)));
 });

@@ -4,8 +4,9 @@ import { join } from 'node:path';
 import type { Sync } from './recorder.ts';
 
 const SRC = join(import.meta.dirname, '../../../src');
-/** Tests, the simulated disks, and the lab's option for synchronous replication. */
-const EXEMPT = /\.test\.ts$|^(platform\/memory-disk|kit\/simulation\/|lab\/scenario\/)/;
+/** Tests, the simulated disks, the lab's option for synchronous replication, and `which.sync`. */
+const EXEMPT =
+  /\.test\.ts$|^(platform\/memory-disk|kit\/simulation\/|lab\/(scenario\/|cluster\/programs))/;
 const FUNCTIONS =
   '(f|f?data)sync(Sync)?|sync(Now|Dir|OutputDir|Directory|Tree)?|(create|replace)File';
 const SYNC = new RegExp(

@@ -22,7 +22,7 @@ import { WINDOW_BYTES } from './stream.ts';
 const OPTIONS: ChannelOptions = {
   tls: undefined,
   keepAlive: { intervalMs: 60_000, timeoutMs: 60_000 },
-  answerBytesMax: undefined,
+  responseBytesMax: undefined,
 };
 const GRPC = { ':status': 200, 'content-type': 'application/grpc' };
 const lost = (text: string) => ({
@@ -217,7 +217,7 @@ describe('a call fails, and the next one works, after', () => {
     let calls = 0;
     const serve: Serve = (stream, headers) =>
       calls++ === 0 ? fault(stream) : echo(stream, headers);
-    const channel = await connected(serve, {}, { answerBytesMax: 10 });
+    const channel = await connected(serve, {}, { responseBytesMax: 10 });
     await expect(call(channel)).rejects.toMatchObject(expected);
     await channel.connect();
     expect(String(await call(channel))).toBe('x');

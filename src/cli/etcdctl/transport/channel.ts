@@ -116,8 +116,8 @@ export class SocketChannel implements Channel {
       te: 'trailers',
       ...metadata,
     });
-    const { answerBytesMax = Number.POSITIVE_INFINITY } = this.#options;
-    const call = new Call(listener, answerBytesMax, this.peer);
+    const { responseBytesMax = Number.POSITIVE_INFINITY } = this.#options;
+    const call = new Call(listener, responseBytesMax, this.peer);
     call.start(this.#session, headers);
     return call;
   }

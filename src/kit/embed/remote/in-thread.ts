@@ -3,7 +3,6 @@
 import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import type { ConnectOptions } from '../../../client/transport/connection.ts';
-import type { WithDurations } from '../../../config/duration-options.ts';
 import type {
   Call,
   CallControls,
@@ -155,15 +154,15 @@ export interface ThreadLink
  * console.log(await etcd.dump()); // { a: '1' }
  * ```
  */
-export async function startEtcdInThread(
-  options: WithDurations<ThreadOptions> = {},
-): Promise<EtcdInThread> {
+export async function startEtcdInThread(options: ThreadOptions = {}): Promise<EtcdInThread> {
   const { kit, settings, isInMemory } = withDefaultDataDir(planOf(options));
   if (kit.clientTime === 'manual') {
     throw new ValueError("clientTime: 'manual' does not work across threads: use startEtcd");
   }
   const thread = new ThreadChannel();
-  const given = { ...settings, ...kit, memory: isInMemory };
+  // The thread plans the options again, and takes only the kit's names for these settings.
+  const { extBehaveAs: _, extOrderSeed: orderSeed = 0, logger: __, ...others } = settings;
+  const given = { ...others, ...kit, orderSeed, memory: isInMemory };
   return openMember(thread, () => stubOf(thread, 'kit', KIT).startEtcd(given));
 }
 

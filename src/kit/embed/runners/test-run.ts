@@ -5,14 +5,14 @@ import type { EtcdCluster } from '../cluster.ts';
 import {
   type ClusterFixture,
   type Fixture,
-  printFailure,
   type Started,
   startLogged,
   startLoggedCluster,
 } from '../fixture.ts';
 import type { Etcd } from '../member.ts';
 import { planOf } from '../options.ts';
-import { attributedTo, type Callback, type Declaration } from './declaration.ts';
+import { Attempt } from './attempt.ts';
+import type { Callback, Declaration } from './declaration.ts';
 
 interface Running<Fixtures> extends Started<Etcd | EtcdCluster> {
   readonly fixtures: Fixtures;
@@ -38,30 +38,28 @@ export function keepOpen(): void {}
 
 export class TestRun {
   readonly #test: Declaration;
-  readonly #starting: Promise<Running<unknown>>;
+  readonly #attempt: Attempt<Running<unknown>>;
   /** Extra arguments passed to the test and its hooks after the fixtures: Node's `TestContext`. */
   readonly #context: readonly unknown[];
-  #state: 'running' | 'passed' | 'failed' = 'running';
+  #isFinished = false;
 
   constructor(start: Start, test: Declaration, ...context: unknown[]) {
     this.#test = test;
-    this.#starting = attributedTo(test.origin, () => start(test.etcdOptions));
+    this.#attempt = new Attempt(test.name, test.origin, () => start(test.etcdOptions));
     this.#context = context;
   }
 
   /** Runs the `beforeEach` hooks and the test. etcd stays open for the hooks that follow. */
   async execute(setUps: readonly Callback[], row: readonly unknown[] = []): Promise<void> {
-    const { name, body, etcdOptions, origin } = this.#test;
-    const running = await this.#starting;
+    const { body, etcdOptions } = this.#test;
+    const running = await this.#attempt.starting;
     try {
       for (const hook of setUps) await this.#call(hook, running.fixtures);
       await this.#call(body, ...row, running.fixtures);
-      // If the test timed out while its body ran, its failure has already been printed.
-      if (this.#state === 'failed') return;
-      await attributedTo(origin, () => running.checkFaults(name));
-      this.#state = 'passed';
+      await this.#attempt.check();
+      this.#isFinished = true;
     } catch (error) {
-      this.#report(running, error);
+      this.#attempt.report(error);
       throw error;
     } finally {
       // Close an on-disk etcd now, because the runner's hooks may read or delete its directory.
@@ -72,11 +70,11 @@ export class TestRun {
   /** Runs an `afterEach` hook, unless etcd could not start. */
   async tearDown(hook: Callback): Promise<void> {
     const running = await this.#end();
-    if (running === null) return;
+    if (running === undefined) return;
     try {
       await this.#call(hook, running.fixtures);
     } catch (error) {
-      this.#report(running, error);
+      this.#attempt.report(error);
       throw error;
     }
   }
@@ -86,11 +84,9 @@ export class TestRun {
     await (await this.#end(failure))?.etcd.close();
   }
 
-  async #end(failure?: unknown): Promise<Running<unknown> | null> {
-    const running = await this.#starting.catch(() => null);
-    if (running !== null && (failure || this.#state === 'running')) {
-      this.#report(running, failure ?? 'it did not finish');
-    }
+  async #end(failure?: unknown): Promise<Running<unknown> | undefined> {
+    const running = await this.#attempt.settled();
+    if (failure || !this.#isFinished) this.#attempt.report(failure ?? 'it did not finish');
     return running;
   }
 
@@ -100,10 +96,5 @@ export class TestRun {
     throw new ValueError(
       'a function that takes the fixtures gets no done callback: return a promise',
     );
-  }
-
-  #report({ logs }: Running<unknown>, error: unknown): void {
-    if (this.#state !== 'failed') printFailure(logs(), this.#test.name, error);
-    this.#state = 'failed';
   }
 }

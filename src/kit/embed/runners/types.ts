@@ -1,7 +1,6 @@
 /** The types of the `test` functions for Jest and `node:test`. */
 
 import type { TestContext, TestOptions } from 'node:test';
-import type { WithDurations } from '../../../config/duration-options.ts';
 import type { Fixture, FixtureOptions } from '../fixture.ts';
 
 /** Options that are passed on to the test runner. */
@@ -22,7 +21,7 @@ type Declare<Args extends readonly unknown[], Settings> = (
   name: string,
   ...rest:
     | [body: Body<Args>, timeout?: number]
-    | [options: WithDurations<Settings> & RunnerOptions, body: Body<Args>, timeout?: number]
+    | [options: Settings & RunnerOptions, body: Body<Args>, timeout?: number]
 ) => void;
 
 /**

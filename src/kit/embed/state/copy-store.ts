@@ -2,7 +2,7 @@
 
 import type { Engine } from '../../../base/ports.ts';
 import type { RowKey } from '../../../base/types.ts';
-import { configFromOptions, type Options } from '../../../config/options.ts';
+import { configFromOptions, type GivenSettings } from '../../../config/options.ts';
 import type { Member } from '../../../member/member.ts';
 import { MemoryDataDir } from '../../../member/storage.ts';
 import { MemoryDisk } from '../../../platform/memory-disk.ts';
@@ -17,7 +17,7 @@ const ALL_ROWS = { from: '\x01' as RowKey, to: '\xff' as RowKey };
 export async function copyStore(
   member: Member,
   directory: MemoryDataDir | null,
-  settings: Options,
+  settings: GivenSettings,
 ): Promise<MemoryDataDir> {
   const { config } = configFromOptions(settings);
   const { replica, engine } = member;
