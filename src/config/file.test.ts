@@ -31,9 +31,9 @@ it.each(Object.entries(SAVED_AS))(
 );
 
 it.each([
-  ['  client-cert-auth:true\n  trusted-ca-file: ca', 'Implicit'],
-  ['  client-cert-auth:true', 'Implicit'],
-  ['  client-cert-auth = true', 'Implicit map keys need to be followed by map values'],
+  ['  client-cert-auth:true\n  trusted-ca-file: ca', 'expected "key: value"'],
+  ['  client-cert-auth:true', 'expected "key: value"'],
+  ['  client-cert-auth = true', 'expected "key: value"'],
   ['\tclient-cert-auth: true', 'Tabs are not allowed as indentation'],
   [' client-cert-auth: true', 'All mapping items must start at the same column'],
   ['\u00a0\u00a0client-cert-auth: true', 'no-break or invisible space (U+00A0)'],
@@ -45,7 +45,7 @@ it.each([
   ['  trusted-ca-file: *ca', 'unknown alias'],
   ['  trusted-ca-file: c\x01a', 'control character U+0001'],
   ['```', 'Plain value cannot start with reserved character `'],
-  ['// note', 'Implicit map keys'],
+  ['// note', 'expected "key: value"'],
   ['---\ndata-dir: d', 'a second YAML document'],
 ])(
   'the configuration parser refuses the content %j, and names the file, line and cause',

@@ -34,7 +34,8 @@ export function readTextFile(path: string | typeof STDIN, bytesMax: number): Tex
 
 /** Uses the Encoding Standard's "decode", which follows a BOM and otherwise assumes UTF-8. */
 function decode(bytes: Buffer, name: string): TextFile {
-  const file = { name, text: legacyHookDecode(bytes) };
+  // Some of the parsers do not take a lone CR for a line break.
+  const file = { name, text: legacyHookDecode(bytes).replace(/\r(?!\n)/g, '\n') };
   // Invalid bytes have become U+FFFD, and other Unicode encodings show as NUL characters.
   const invalid = file.text.search(isUtf8(bytes) ? /\0/ : /[\0\ufffd]/);
   if (invalid < 0) return file;
@@ -43,7 +44,7 @@ function decode(bytes: Buffer, name: string): TextFile {
 
 /** The line, counted from 1, that contains the character at `offset`. */
 export function lineAt(text: string, offset: number): number {
-  const lineBreak = /\r\n?|\n/g;
+  const lineBreak = /\n/g;
   let line = 1;
   while (lineBreak.test(text) && lineBreak.lastIndex <= offset) line++;
   return line;

@@ -51,10 +51,8 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
   if (control >= 0) {
     throw errorAt(file, control, `control character ${codePoint(file.text.charAt(control))}`);
   }
-  // The parser does not treat a lone CR as a line break.
-  const text = file.text.replace(/\r(?!\n)/g, '\n');
-  checkSize({ ...file, text });
-  const documents = yaml().parseAllDocuments(text, {
+  checkSize(file);
+  const documents = yaml().parseAllDocuments(file.text, {
     version,
     intAsBigInt: true,
     // The parser's check for duplicate keys takes quadratic time.
@@ -169,10 +167,13 @@ function lookalikeIn(text: string): string | null {
   return CURLY_QUOTE.test(text) ? 'typographic quotation mark; use straight quotes' : null;
 }
 
-/** The parser's message would not name a character that only looks like a space or a quote. */
+/** The parser's messages speak of "implicit keys", and name no character that looks like another. */
 function syntaxCause(text: string, { message, pos }: Yaml.YAMLError): string {
   const [line = ''] = text.slice(pos[0]).split(/[\r\n]/, 1);
-  return lookalikeIn(line) ?? message.slice(0, 200);
+  const isNoEntry = message.startsWith('Implicit');
+  const entry =
+    'expected "key: value" with a space after the colon, or a comment that starts with #';
+  return lookalikeIn(line) ?? (isNoEntry ? entry : message.slice(0, 200));
 }
 
 function codePoint(character: string): string {

@@ -91,7 +91,7 @@ export function checkName(kind: string, name: string, names: readonly string[]):
 
 export function numberOf(value: unknown): number {
   if (typeof value === 'number') return value;
-  throw new Error('expected a number');
+  throw new Error('expected a number, without quotes');
 }
 
 export function booleanOf(value: unknown): boolean {
@@ -106,5 +106,5 @@ export function textOf(value: unknown): string {
 
 export function mappingOf(value: unknown): Settings {
   if (isMapping(value)) return value;
-  throw new Error('expected "key: value" lines');
+  throw new Error('expected "key: value" lines, with an ordinary space after the colon');
 }

@@ -39,6 +39,11 @@ it.each([
   expect(given({ env: [text] }).variables).toEqual([{ A: 'p#ss', B: 'é' }]);
 });
 
+it('the check refuses what may be a comment after a value, unless it is quoted', () => {
+  expect(() => given({ env: ['A=b # c'] })).toThrow('file:1: put the comment on its own line');
+  expect(given({ env: ['A="b # c"'] }).variables).toEqual([{ A: 'b # c' }]);
+});
+
 it('the check refuses an environment file in a legacy code page', () => {
   const env = [Buffer.from('A=1\nB=é\n', 'latin1')];
   expect(() => given({ env })).toThrow(/line 2: .*save the file as UTF-8/);

@@ -71,6 +71,10 @@ function readVariables(path: string): Variables {
     const [, name, value = ''] = /^\s*(?:export\s+)?([a-z_]\w*)=(.*)$/i.exec(line) ?? [];
     if (name === undefined) throw labError(`${path}:${i + 1}: expected NAME=value`);
     if (name === 'PATRONI_CONFIGURATION') throw labError(`${path}: give ${name} as a file`);
+    if (/\s#/.test(value) && !/^(["']).*\1$/.test(value.trim())) {
+      // A shell starts a comment there, and Docker and systemd do not.
+      throw labError(`${path}:${i + 1}: put the comment on its own line, or the value in quotes`);
+    }
     return [[name, value.trim().replace(/^"([^"]*)"$|^'([^']*)'$/, '$1$2')]];
   });
   return Object.fromEntries(entries);
