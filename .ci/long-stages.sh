@@ -148,10 +148,8 @@ stage_dcs() {
   step test/patroni/lost-disks.sh
   step env DCS_SECTION=etcd ETCD_EXTRA=--enable-v2 test/patroni/run-all.sh
   step on_current_patroni test/patroni/cert-auth.sh
-  # Only current Patroni compares Raft terms.
-  step on_current_patroni test/patroni/restore.sh
   step own_tests long
-  step on_current_patroni suite long test/patroni/learner.long.test.ts
+  step on_current_patroni suite long test/patroni/{learner,restore,membership}.long.test.ts
 }
 
 stage_lab() {

@@ -75,9 +75,12 @@ export class PatroniPrimary implements AsyncDisposable {
     return must(selected?.at(-1), 'Patroni has selected a member');
   }
 
-  async restart(): Promise<void> {
+  async stop(): Promise<void> {
     for (const pid of childrenOf(this.#process.pid)) process.kill(pid);
     await this.#process.end(WAIT_MS_MAX);
+  }
+
+  startAgain(): void {
     this.#process = this.#spawn();
   }
 

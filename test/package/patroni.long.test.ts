@@ -119,9 +119,10 @@ async function expectToSurviveLoss(patroni: PatroniPrimary, after: string): Prom
   await expect.poll(() => lost.sh('curl -s 127.0.0.1:2379/health')).toContain('"true"');
 }
 
-/** Restores a backup as docs/operating/recovery.md says, with Patroni running on the primary. */
-async function restore(): Promise<void> {
+/** Restores a backup as docs/operating/recovery.md says. */
+async function restore(patroni: PatroniPrimary): Promise<void> {
   await shareSnapshot(hosts);
+  await patroni.stop();
   await onAll(`systemctl stop etcd; rm -r ${DATA}`);
   for (const host of hosts) {
     await host.sh(`etcdutl snapshot restore /srv/back.db --data-dir ${DATA} --name ${host.name} \\
@@ -130,13 +131,15 @@ async function restore(): Promise<void> {
       chown -R etcd: ${DATA}`);
   }
   await onAll('systemctl start etcd');
-  await hosts[0].sh(`${LOGIN}; etcdctl del /service/main/leader`);
+  await hosts[0].sh(`${LOGIN}; etcdctl del --prefix /service/main/`);
+  patroni.startAgain();
 }
 
 /** Runs the manual's last step of the way back. This Patroni is not a service. */
 async function resume(patroni: PatroniPrimary): Promise<void> {
-  for (const command of manual('/leader').split('\n')) {
-    if (command === 'systemctl restart patroni') await patroni.restart();
+  for (const command of manual('del --prefix').split('\n')) {
+    if (command === 'systemctl stop patroni') await patroni.stop();
+    else if (command === 'systemctl start patroni') patroni.startAgain();
     else await hosts[0].sh(`${LOGIN}; SCOPE=main; ${command}`);
   }
 }
@@ -164,7 +167,7 @@ it.for(CASES)(
     }
     expect(patroni.log).not.toMatch(DEMOTION);
 
-    await restore();
+    await restore(patroni);
     await expectToSurviveLoss(patroni, 'restore');
 
     await goBackBySnapshot(hosts);
