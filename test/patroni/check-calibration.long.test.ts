@@ -6,9 +6,9 @@ import { join, resolve } from 'node:path';
 import { describe, it, type TestContext, vi } from 'vitest';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import type { Settings } from '../../src/lab/config/options.ts';
-import { labelOf } from '../../src/lab/scenario/result.ts';
 import { IS_FULL } from '../support/full.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
+import { idsOn } from '../support/lab-result.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { A, filesWith } from '../support/patroni-rules.ts';
 import { QUICK, ScenarioRun } from '../support/patroni-scenario.ts';
@@ -37,8 +37,8 @@ interface Case {
   readonly walMb?: number;
   /** What the accident costs on real machines. */
   readonly harm?: keyof typeof CHECKS;
-  /** The condition with which the check passes, if it cannot show the harm. */
-  readonly condition?: string;
+  /** The fault that the check computes, if its run cannot show the harm. */
+  readonly fault?: string;
   readonly flags?: readonly string[];
   /** The rig's accident, if it differs from the failure. */
   readonly accident?: string;
@@ -71,7 +71,7 @@ const REWINDS_NOT: Case = {
   dcs: DEFAULTS,
   harm: 'staysOut',
 };
-const UNSHOWN = { condition: 'watchdog-timeout' };
+const UNSHOWN = { fault: 'watchdog-timeout' };
 const NO_SANDBOX = { flags: ['--sandbox=false', '--members=3'] };
 
 const CASES: readonly Case[] = [
@@ -86,6 +86,7 @@ const CASES: readonly Case[] = [
     ...UNSHOWN,
     file: `${HUNG.file}, one address`,
     local: { ...WATCHDOG, 'etcd3.hosts': [`${ETCD[0]}:2379`] },
+    isTelling: true,
   },
   CUT,
   { ...CUT, ...UNSHOWN, ...NO_SANDBOX, ...guarded(20, 10, 4) },
@@ -155,11 +156,11 @@ async function runRig(one: Case, { expect, onTestFinished }: TestContext) {
   return JSON.parse(rig.output);
 }
 
-async function runCheck(one: Case, { expect, onTestFinished }: TestContext) {
+async function runCheck(one: Case, { onTestFinished }: TestContext) {
   const [a, b] = filesOf(one).map((file) => JSON.stringify(file));
   const args = [
     ...['a.yml', 'b.yml', '--sandbox', '--advice=false', `--patroni=${PATRONI}`],
-    ...['--accept=watchdog', `--only=${one.failure}`, `--wal=${one.walMb ?? 0}MB`],
+    ...[`--only=${one.failure}`, `--wal=${one.walMb ?? 0}MB`],
     ...(one.flags ?? []),
   ];
   const run = new ScenarioRun<Report>(
@@ -169,9 +170,7 @@ async function runCheck(one: Case, { expect, onTestFinished }: TestContext) {
     'check',
   );
   const { code } = await run.program.end(LAB_MS_MAX);
-  const output = run.program.output + run.program.log;
-  expect(code, output).not.toBe(2);
-  return { trial: run.result.failures[0], output };
+  return { code, trial: run.result.failures[0], output: run.program.output + run.program.log };
 }
 
 const titleOf = ({ failure, accident = failure, file, flags }: Case): string =>
@@ -187,24 +186,21 @@ describe.runIf(isInstalled)(
       '%s',
       async ([title, one], test) => {
         const real = await runRig(one, test);
-        const { trial, output } = await runCheck(one, test);
+        const { code, trial, output } = await runCheck(one, test);
         const harms = Object.keys(CHECKS).filter((harm) => real[harm]);
         const failed = trial?.checks
           .filter(({ status }) => status === 'failed')
           .map(({ text }) => text);
-        const ids = trial?.checks.flatMap(({ conditionIds = [] }) => conditionIds);
+        const ids = trial?.checks.flatMap(idsOn);
         const hasReset = output.includes('the watchdog reset pg1');
         const inRig = `${harms.join(', ') || 'survives'}, reset ${real.wasReset}, unfed ${real.unfedSeconds} s`;
-        console.log(
-          `| ${title} | ${inRig} | ${trial && labelOf(trial)} ${failed} ${ids}, reset ${hasReset} |`,
-        );
+        console.log(`| ${title} | ${inRig} | exit ${code} ${failed} ${ids}, reset ${hasReset} |`);
 
         test.expect(harms).toEqual(one.harm ? test.expect.arrayContaining([one.harm]) : []);
-        if (one.condition) test.expect(ids, output).toContain(one.condition);
+        test.expect(code, output).toBe(one.harm ? 1 : 0);
+        if (one.fault) test.expect(ids, output).toContain(one.fault);
         else if (one.harm) test.expect(failed, output).toContain(CHECKS[one.harm]);
-        else test.expect(trial && labelOf(trial), output).toBe('PASS');
-        if (one.harm === 'stops' && !one.condition)
-          test.expect(hasReset, output).toBe(real.wasReset);
+        if (one.harm === 'stops' && !one.fault) test.expect(hasReset, output).toBe(real.wasReset);
       },
     );
   },

@@ -2,7 +2,6 @@
 
 import { readdirSync } from 'node:fs';
 import { describe, expect, it, type TestContext, vi } from 'vitest';
-import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import { failedInLab } from '../../src/lab/check/trials/findings.ts';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
@@ -36,7 +35,7 @@ async function check(
   if (!JSON.stringify(change).includes('hosts')) args.push('--members=1');
   const run = new ScenarioRun<Report>(args, files, test.onTestFinished, 'check');
   await run.expectExit(code);
-  expect(run.file('html') + run.file('json')).not.toContain('secret-');
+  expect(run.resultsWith('secret-')).toEqual([]);
   return { ...run.result, output: run.program.output };
 }
 
@@ -146,10 +145,9 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     },
   );
 
-  it("standby-loss fails --fail-conditional if retry_timeout is too short for etcd's election", async (test) => {
+  it("standby-loss fails if retry_timeout is too short for etcd's election", async (test) => {
     const both = { 'etcd3.hosts': `${A},${B},witness`, 'bootstrap.dcs.retry_timeout': 4 };
-    const flags = ['--wal=0', '--fail-conditional'];
-    const { failures, output } = await check(test, { both }, 'standby-loss', 1, ...flags);
+    const { failures, output } = await check(test, { both }, 'standby-loss', 1, '--wal=0');
     // In a few runs, the election does demote the primary.
     const observed = expect.stringMatching(
       /retry_timeout 4.*at least 5|no writes until the repair/,
@@ -162,7 +160,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
   it('a row that fails --fail-conditional has a finding, which says how to accept it', async (test) => {
     const both = { 'watchdog.mode': 'required' };
     const { output } = await check(test, { both }, 'switchover', 1, '--fail-conditional');
-    expect(output).toMatch(/^Findings:\n- switchover: Passed only if .*\n- .* --accept watchdog$/m);
+    expect(output).toMatch(/^Findings:\n- Only if .*\n- .* --accept watchdog$/m);
   });
 
   it('failsafe_mode fails if neither the files nor --env give the REST API an address', async (test) => {
@@ -180,7 +178,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(reset?.targets).toEqual(['pg1', 'etcd1']);
   });
 
-  it("a cluster made by Debian's pg_createcluster passes the check, with caveats about ssl and config_dir", async (test) => {
+  it("a cluster made by Debian's pg_createcluster passes the check with its postgresql.conf", async (test) => {
     const version = readdirSync('/usr/lib/postgresql').at(-1);
     const command = (name: string) => ({ command: `/usr/share/patroni/${name}_patroni` });
     const both = {
@@ -195,8 +193,10 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         parameters: { unix_socket_directories: '/var/run/postgresql' },
       },
     };
-    const { readings } = await check(test, { both }, 'switchover', 0, '--allow-commands');
-    expect(readings.map(({ id }) => id)).toEqual(['ssl', 'config_dir']);
+    const { readings } = await check(test, { both }, 'switchover', 2, '--allow-commands');
+    expect(readings.map(({ id }) => id).sort()).toEqual(['config_dir', 'ssl']);
+    const conf = `--postgresql-conf=/etc/postgresql/${version}/main/postgresql.conf`;
+    await check(test, { both }, 'switchover', 0, '--allow-commands', conf);
   });
 
   it('the check is inconclusive if a login fails with a password that the lab generated', async (test) => {
@@ -224,7 +224,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       test,
       DEFECTS['pg_hba-pg_rewind'][0] ?? {},
       'switchover',
-      0,
+      1,
     );
     expect(output).toMatch(/^Found: .* does not admit pg_rewind.*\] PASS switchover/ms);
     expect(warnings).toMatchObject([{ id: 'pg_hba-pg_rewind' }]);
@@ -320,11 +320,33 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(failures[1]?.record?.faults[0]?.targets.join()).toMatch(/^pg(\d),etcd\1$/);
   });
 
-  it('a configuration with etcd credentials passes, also on an older Patroni', async (test) => {
+  it("etcd credentials cannot be tested with Debian's Patroni and etcd 3.7", async (test) => {
     const both = { etcd3: { username: 'u', password: 'secret-3' } };
-    const { readings, lab } = await check(test, { both }, 'dcs-outage', 0);
-    const ids = needsOlderEtcd(lab?.versions.patroni ?? '') ? ['etcd-version'] : [];
-    expect(readings.map(({ id }) => id)).toEqual([...ids, 'etcd-credentials']);
+    const flag = '--patroni=/usr/bin/patroni';
+    const { readings, failures } = await check(test, { both }, 'dcs-outage', 2, flag);
+    expect(readings.map(({ id }) => id)).toEqual(['etcd-version', 'etcd-credentials']);
+    expect(failures).toMatchObject([{ isConditional: true }]);
+  });
+
+  it('a failing archive_command alone fails the check, and no result has its password', async (test) => {
+    const parameters = { archive_mode: 'on', archive_command: '/bin/false -p secret-6' };
+    const both = { 'postgresql.parameters': parameters };
+    const { failures, output } = await check(test, { both }, 'switchover', 1, '--allow-commands');
+    expect(failures).toMatchObject([{ status: 'passed' }]);
+    expect(output).toMatch(/^FAIL .*it fails for archive-error$/m);
+  });
+
+  it.for<[string, Change, number]>([
+    ['sound files', {}, 2],
+    ['two APIs of etcd', { b: { etcd3: null, 'etcd.hosts': 'x,y,z' } }, 1],
+  ])('a check that loses the sandbox does not pass %s', async ([, change, code], test) => {
+    const [a = '', b = ''] = filesWith(change).map((file) => JSON.stringify(file));
+    const args = ['a.yml', 'b.yml', '--dcs=etcd3', '--advice=false', '--only=switchover'];
+    const run = new ScenarioRun(args, { 'a.yml': a, 'b.yml': b }, test.onTestFinished, 'check');
+    await run.expectExit(code);
+    expect(run.program.output).toMatch(
+      code === 1 ? /it fails for scope/ : /not tested: no-sandbox$/m,
+    );
   });
 
   it('a switchover with a logical slot and a WAL archive passes without warnings', async (test) => {
@@ -357,20 +379,20 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       [`${PG}.pg_hba`]: ['host all all all md5', 'host replication all 10.0.0.0/24 md5'],
       'bootstrap.dcs.slots.Bad-Name.type': 'physical',
     };
-    const { warnings } = await check(test, { both }, 'postgres-crash', 1, '--fail-conditional');
+    const { warnings } = await check(test, { both }, 'postgres-crash', 1);
     expect(warnings).toMatchObject([{ id: 'logged-error' }]);
   });
 
-  it('a node that rejoins only after its data is deleted passes conditionally', async (test) => {
+  it('a node that rejoins only after its data is deleted fails the check', async (test) => {
     const both = {
       postgresql: {
         remove_data_directory_on_rewind_failure: true,
         basebackup: { checkpoint: 'fast' },
       },
     };
-    const { output } = await check(test, { both }, 'partition', 0);
+    const { output } = await check(test, { both }, 'partition', 1);
     expect(output).toMatch(
-      /deleted the data directory of pg1.*pg_rewind: error.*^CONDITIONAL +partition .* rebuilt/ms,
+      /deleted the data directory of pg1.*pg_rewind: error.*^FAIL +partition .* rebuilt/ms,
     );
   });
 });

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
 import { isUnknownSetting, schemaOf } from '../support/patroni-rules.ts';
-import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
+import { patroniFile, ScenarioRun, startCheck } from '../support/patroni-scenario.ts';
 
 it.runIf(isInstalled)(
   'the check runs one failure scenario on a production configuration, and lists the settings it cannot test',
@@ -20,7 +20,8 @@ it.runIf(isInstalled)(
     };
     const dcs = { ttl: 120, loop_wait: 1, retry_timeout: 50 };
     const flags = ['--only', 'postgres-crash', '--nodes', '2', '--advice=false', '--dir=labs'];
-    const run = startCheck(patroniFile(dcs, { postgresql: { parameters } }), flags);
+    const file = patroniFile(dcs, { postgresql: { parameters } });
+    const run = startCheck(file, [...flags, '--accept=machine']);
     const labs = () => readdirSync(join(run.dir, 'labs'));
     await expect.poll(labs, { timeout: 120_000 }).toHaveLength(1);
     await run.program.end(LAB_MS_MAX);
@@ -30,7 +31,7 @@ it.runIf(isInstalled)(
     expect(trial?.wasTooBusy, `the machine was too busy for a verdict:\n${output}`).toBe(false);
     await run.expectExit(0);
     expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
-    expect(output).toMatch(/^CONDITIONAL +postgres-crash +none .* yes/m);
+    expect(output).toMatch(/^PASS +postgres-crash +none .* yes/m);
     expect(trial?.verdict).toMatchObject({ lost: [], primary: 'pg1' });
     for (const text of [output, run.file('json'), run.file('xml'), run.file('html')]) {
       expect(text).toContain('it would take too much');
@@ -50,7 +51,7 @@ it.runIf(isInstalled)('the check recognizes every setting of the installed Patro
 it.each([
   [{ connect_address: '127.0.0.1:5432' }, [], 1, 'no other machine can replicate'],
   [{ pre_promote: '/fence' }, [], 2, 'Only if pre_promote succeeds'],
-  [{ pre_promote: '/fence' }, ['--fail-conditional'], 1, 'Only if pre_promote succeeds'],
+  [{ parameters: { trigger_file: '/a' } }, ['--fail-conditional'], 1, 'Only if nothing creates'],
 ])(
   'check --run=false reports the risky setting %j without running PostgreSQL (flags: %j)',
   async (postgresql, flags, code, text) => {
@@ -59,11 +60,62 @@ it.each([
     await run.expectExit(code);
     for (const result of [run.program.output, run.file('html')]) expect(result).toContain(text);
     expect(run.result.readings).toHaveLength(1);
-    expect(run.file('xml')).toContain(`failures="${code === 1 ? 1 : 0}" errors="1"`);
+    expect(run.file('xml')).toContain(
+      code === 1 ? 'failures="1" errors="1"' : 'failures="0" errors="2"',
+    );
   },
 );
 
 const UNCONFINED = ['--allow-commands', '--sandbox=false', '--postgres-bin', '/absent'];
+
+const LOADABLE = `bootstrap:
+  dcs:
+    ttl: 20
+postgresql:
+  pg_hba:
+  - host all all all trust
+  - host replication all all trust
+  authentication:
+    replication: {username: copy, password: b}
+`;
+
+/** Reads the files without a lab, so the exit code is 2 unless they have a fault. */
+function startReading(files: Record<string, string | Buffer>, args = Object.keys(files)) {
+  return new ScenarioRun([...args, '--run=false'], files, onTestFinished, 'check');
+}
+
+it.runIf(isInstalled).each([
+  ['a tab before a comment', LOADABLE.replace('20', '20\t# s'), 'ScannerError at line 3'],
+  ['tabs in a rule', LOADABLE.replace('host all all', 'host\tall\tall'), 'ScannerError at line 6'],
+  ['a comment in GBK', Buffer.from(`# \xbc\xaf\n${LOADABLE}`, 'latin1'), 'UnicodeDecodeError'],
+  ['a password with !', LOADABLE.replace(': b}', ': !Secret1 }'), 'ConstructorError at line 9'],
+])('the check fails a file that Patroni cannot load: %s', async (_, content, error) => {
+  const run = startReading({ 'a.yml': content });
+  await run.expectExit(1);
+  expect(run.program.output).toMatch(new RegExp(`cannot load .*a.yml: .*${error}.*\\[unloadable]`));
+  expect([run.program.output.includes('Secret1'), run.resultsWith('Secret1')]).toEqual([false, []]);
+});
+
+it.runIf(isInstalled)(
+  'the check names the file of a directory that Patroni cannot load',
+  async () => {
+    const run = startReading({ 'a.yml': LOADABLE, 'b.yml': 'name: a\t# b' }, ['.']);
+    await run.expectExit(1);
+    expect(run.program.output).toMatch(/cannot load .*\/b.yml/);
+  },
+);
+
+it.runIf(isInstalled)(
+  'the check accepts a BOM and CRLF, and the output of show-config in UTF-16',
+  async () => {
+    const run = startReading({
+      'a.yml': `\ufeff${LOADABLE.replace('20', '20 # a\tb').replaceAll('\n', '\r\n')}`,
+      'live.yml': Buffer.from('\ufeffttl: 30\r\n', 'utf16le'),
+    });
+    await run.expectExit(2);
+    expect(run.program.output).toContain('reading found no defect');
+  },
+);
 
 it('check --allow-commands lists the configured shell commands and warns before it runs them', async () => {
   const parameters = { archive_mode: 'on', archive_command: 'cp %p /archive/%f' };

@@ -3,17 +3,21 @@
  * made-up records on a clock that passes only when the command waits.
  */
 
-import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { checkCommand } from '../../src/lab/check/command.ts';
+import { readCluster } from '../../src/lab/check/files/cluster-files.ts';
+import { ttlForWatchdogs } from '../../src/lab/check/files/watchdog.ts';
 import type { Observation } from '../../src/lab/check/trials/findings.ts';
 import { Strain } from '../../src/lab/check/trials/strain.ts';
 import { watch } from '../../src/lab/check/trials/trial.ts';
+import type { Settings } from '../../src/lab/config/options.ts';
 import type { LabRecord } from '../../src/lab/observe/record.ts';
 import { verdictOf } from '../../src/lab/observe/verdict.ts';
+import { NoSandbox } from '../../src/lab/sandbox/layout.ts';
 import { runCommand as scenarioCommand } from '../../src/lab/scenario/command.ts';
 import type { Session } from '../../src/lab/session.ts';
 import { runCommand } from '../support/command.ts';
@@ -27,6 +31,7 @@ import {
   STEADY,
   trialOf,
 } from '../support/lab-result.ts';
+import { withValues } from '../support/patroni-rules.ts';
 
 const lab = vi.hoisted(() => ({ nowMs: 0, session: {}, runTrial: vi.fn(), settings: {} }));
 vi.mock('node:timers/promises', async (original) => ({
@@ -38,6 +43,11 @@ vi.mock('node:timers/promises', async (original) => ({
 vi.mock('../../src/lab/scenario/temporary.ts', () => ({
   withLab: (_options: unknown, _around: unknown, work: (session: unknown) => Promise<void>) =>
     work(lab.session),
+}));
+vi.mock('../../src/lab/check/files/loader.ts', () => ({ loadingFaults: async () => [] }));
+vi.mock('../../src/lab/sandbox/host.ts', async (original) => ({
+  ...(await original<object>()),
+  inspectHost: () => Promise.reject(new NoSandbox('it needs bwrap')),
 }));
 vi.mock('../../src/lab/observe/settings.ts', async (original) => ({
   ...(await original<object>()),
@@ -92,7 +102,7 @@ async function command(name: 'run' | 'check', file: object, ...flags: string[]) 
   const out = mkdtempSync(join(tmpdir(), 'verdicts-'));
   writeFileSync(join(out, 'given.yml'), JSON.stringify(file));
   const program = { use: 'patroni', short: '', commands: [scenarioCommand, checkCommand] };
-  const { code } = await runCommand(program, [
+  const { code, stdout } = await runCommand(program, [
     name,
     join(out, 'given.yml'),
     `--out=${out}`,
@@ -100,7 +110,7 @@ async function command(name: 'run' | 'check', file: object, ...flags: string[]) 
   ]);
   const read = (type: string) =>
     readFileSync(join(out, `given${name === 'run' ? '' : '-check'}.${type}`), 'utf8');
-  return { code, result: JSON.parse(read('json')), junit: read('xml') };
+  return { code, stdout, out, result: JSON.parse(read('json')), junit: read('xml') };
 }
 
 describe('lab patroni run', () => {
@@ -198,7 +208,8 @@ describe('lab patroni check', () => {
     );
   }
 
-  const CONDITIONAL = { skippedWal: true };
+  const UNTESTED = { skippedWal: true };
+  const REBUILT = { evidence: { rebuilt: [{ node: 'pg1', cause: undefined }], notStarted: [] } };
   it.each<[string[], Partial<Observation>, number]>([
     [[], {}, 0],
     [[], { resumes: false }, 1],
@@ -207,40 +218,98 @@ describe('lab patroni check', () => {
     [['--run=false'], {}, 2],
     [['--max-downtime=0s'], {}, 1],
     [['--max-downtime=10199ms'], {}, 1],
-    [['--max-downtime=10200ms'], {}, 0],
-    [['--max-downtime=10200ms', '--fail-conditional'], {}, 1],
+    [['--max-downtime=10200ms'], {}, 2],
+    [['--max-downtime=10200ms', '--accept=timing'], {}, 0],
     [['--max-downtime=1m1s', '--fail-conditional'], {}, 0],
-    [[], CONDITIONAL, 0],
-    [['--fail-conditional'], CONDITIONAL, 1],
-    [['--fail-conditional', '--accept=timing,no,wal,no-wals'], CONDITIONAL, 1],
-    [['--fail-conditional', '--accept=timing,no-wal,rebuild'], CONDITIONAL, 0],
+    [[], UNTESTED, 2],
+    [['--accept=timing,no,wal,no-wals'], UNTESTED, 2],
+    [['--accept=timing,no-wal,rebuild'], UNTESTED, 0],
+    [[], REBUILT, 1],
+    [['--accept=rebuild'], REBUILT, 0],
   ])('with %j and the result %j exits with %d', async (flags, given, code) => {
     expect((await check(flags, given)).code).toBe(code);
   });
 
-  it.each([
-    [[], 0],
-    [['--fail-conditional'], 1],
-    [['--fail-conditional', '--accept=watchdog,timeout,watchdog-race'], 1],
-    [['--fail-conditional', '--accept=timing,watchdog-timeout'], 0],
-  ])('with a condition in the file and %j exits with %d', async (flags, code) => {
+  /** Checks a file on a machine without a sandbox, in whose lab the failure is survived. */
+  function checkFile(values: Settings, failure: string, ...flags: string[]) {
     lab.runTrial.mockReset().mockImplementation(async (_session, { name }, demands) => ({
-      trial: trialOf(name, STEADY, { demands }),
+      trial: trialOf(name, FAILOVER, { demands }),
     }));
-    const file = {
-      ...FILE,
-      watchdog: { mode: 'required' },
-      bootstrap: { dcs: { failsafe_mode: true } },
-    };
-    const outcome = await command(
+    return command(
       'check',
-      file,
-      '--sandbox=false',
+      withValues(FILE, values),
       '--advice=false',
-      '--only=dcs-outage',
+      `--only=${failure}`,
       ...flags,
     );
-    expect(outcome.code).toBe(code);
+  }
+
+  const WATCHDOG = { 'watchdog.mode': 'required' };
+  const GUARDED = { ...WATCHDOG, 'bootstrap.dcs.failsafe_mode': true };
+  const ETCD = { 'etcd3.hosts': 'a,b,c' };
+  it.each<[Settings, string, string[], number]>([
+    [{}, 'node-crash', [], 0],
+    [GUARDED, 'dcs-hang', [], 1],
+    [GUARDED, 'dcs-hang', ['--accept=watchdog,timeout,watchdog-race'], 1],
+    [GUARDED, 'dcs-hang', ['--accept=watchdog-timeout'], 0],
+    [{ ...GUARDED, 'bootstrap.dcs.ttl': 47 }, 'dcs-hang', [], 0],
+    [{ 'postgresql.parameters.fsync': 'off' }, 'node-crash', [], 1],
+    [{ 'bootstrap.dcs.synchronus_mode': true }, 'switchover', [], 1],
+    [
+      { 'bootstrap.dcs.synchronus_mode': 1 },
+      'switchover',
+      ['--accept=bootstrap.dcs.synchronus_mode'],
+      0,
+    ],
+    [{ 'postgresql.parameters.max_connections': 9 }, 'switchover', [], 0],
+    [WATCHDOG, 'node-crash', [], 0],
+    [WATCHDOG, 'node-crash', ['--fail-conditional'], 1],
+    [WATCHDOG, 'node-crash', ['--fail-conditional', '--accept=watchdog'], 0],
+    [{ 'postgresql.pre_promote': '/fence' }, 'node-crash', [], 2],
+    [{ 'postgresql.pre_promote': '/fence' }, 'node-crash', ['--accept=pre_promote'], 0],
+    [ETCD, 'switchover', [], 2],
+    [{ 'postgresql.authentication.superuser.password': 'a' }, 'switchover', [], 2],
+    [
+      { 'bootstrap.pg_hba': ['host all,replication all all trust'] },
+      'postgres-hang',
+      ['--accept=no-user'],
+      2,
+    ],
+    [ETCD, 'switchover', ['--sandbox=false'], 0],
+    [{ ...ETCD, ...GUARDED }, 'dcs-hang', [], 1],
+    [{ consul: { host: 'a' } }, 'node-crash', ['--sandbox=false'], 2],
+  ])('of %j, with %s and %j, exits with %d', async (values, failure, flags, code) => {
+    const outcome = await checkFile(values, failure, ...flags);
+    expect(outcome.code, outcome.stdout).toBe(code);
+    expect(/<testsuites [^>]*failures="0" errors="0"/.test(outcome.junit)).toBe(code === 0);
+  });
+
+  it('names what would settle a result that it cannot tell', async () => {
+    const { stdout } = await checkFile(ETCD, 'switchover');
+    expect(stdout).toMatch(/^- Only if .*give --sandbox=false\)\. \[no-sandbox\]$/m);
+    expect(stdout).toMatch(/^UNKNOWN +switchover .*^UNKNOWN .*; not tested: no-sandbox$/ms);
+  });
+
+  it('says how many failures ran, and names a fault in one that did not', async () => {
+    const { code, stdout } = await checkFile(GUARDED, 'dcs-outage');
+    expect(code).toBe(0);
+    expect(stdout).toMatch(/did not run: .*\[watchdog-timeout\].*only 1 of the 12 failures ran/s);
+  });
+
+  it('writes only the change, which cures the file when Patroni merges it', async () => {
+    const values = { ...GUARDED, 'postgresql.authentication.superuser.password': 'Secret-1' };
+    const flags = ['--sandbox=false', '--advice=true'];
+    const { out, result } = await checkFile(values, 'dcs-hang', ...flags);
+    expect(result.advice).toMatchObject([{ recommendedFor: ['dcs-hang'] }]);
+    const results = readdirSync(out).filter((name) => name !== 'given.yml');
+    expect(results.filter((name) => readFileSync(join(out, name)).includes('Secret-1'))).toEqual(
+      [],
+    );
+    // Patroni merges the files of a directory in the order of their names.
+    renameSync(result.advice[0].file, join(out, 'z.yml'));
+    const cured = readCluster([out]);
+    expect(cured.dynamic).toEqual({ ttl: 47, failsafe_mode: true });
+    expect(ttlForWatchdogs(cured)).toBe(undefined);
   });
 
   it('keeps a loss of rows from a run on a busy machine, although its retry passes', async () => {
@@ -258,9 +327,9 @@ describe('lab patroni check', () => {
   });
 
   it('runs each failure of --only once, and is conditional if one of them is', async () => {
-    const { result } = await check([], CONDITIONAL);
+    const { result } = await check([], UNTESTED);
     expect(lab.runTrial.mock.calls.map(([, { name }]) => name).sort()).toEqual(ONLY.toSorted());
-    expect(result).toMatchObject({ status: 'passed', isConditional: true });
+    expect(result).toMatchObject({ status: 'error', isConditional: true });
   });
 
   it.each([

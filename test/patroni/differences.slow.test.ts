@@ -196,12 +196,6 @@ describe.each(Object.entries(CASES))("the Patroni check's report on %s", (_, fil
   );
 });
 
-it('the file with a recommended change keeps every other value', () => {
-  const change = { 'bootstrap.dcs.failsafe_mode': true };
-  const [changed] = clusterFrom([SPELLINGS]).changed(change).sources;
-  expect(readByPyYaml(changed?.text ?? '')).toEqual(withValues(readByPyYaml(SPELLINGS), change));
-});
-
 it('the report names a setting that the lab changed without a recorded reason, and hides its value', () => {
   const given = soundFile('a', A);
   const running = withValues(given, { 'postgresql.parameters.fsync': 'secret', scope: null });

@@ -101,21 +101,26 @@ describe.runIf(isCurrent).concurrent('the check', { timeout: LAB_MS_MAX }, () =>
       command: 'patronictl edit-config --set postgresql.parameters.wal_keep_size=2048MB',
       reruns: [{ isConditional: true }, { isConditional: true }],
     });
-    const changed = readFileSync(advice?.files[0]?.changed ?? '', 'utf8');
-    expect(changed).toMatch(/wal_keep_size.*2048MB.*watchdog.*required/s);
+    const changed = readFileSync(advice?.file ?? '', 'utf8');
+    expect(changed).toMatch(/mode: required.*wal_keep_size: 2048MB/s);
   });
 
-  it('reports standbys that cannot rejoin because their WAL was removed', async ({
+  it('reports a standby that cannot rejoin once its slot has expired', async ({
     expect,
     onTestFinished,
   }) => {
-    const file = patroniFile({ member_slots_ttl: 0 });
+    const file = patroniFile();
     const run = startCheck(file, [...only('standby-loss'), '--nodes', '2'], onTestFinished);
     await run.expectExit(1);
     expect(run.program.output).toMatch(/pg2 did not rejoin.*has already been removed/);
     expect(run.result.advice, run.program.output).toMatchObject([
       { recommendedFor: ['standby-loss'], parts: [{ change: 'wal_keep_size: 2048MB' }] },
     ]);
+  });
+
+  it('passes a standby whose permanent slot keeps its WAL', async ({ onTestFinished }) => {
+    const file = patroniFile({ slots: { pg1: { type: 'physical' }, pg2: { type: 'physical' } } });
+    await startCheck(file, [...only('standby-loss'), '--nodes', '2'], onTestFinished).expectExit(0);
   });
 
   it("finds that a logical slot misses no change in a failover, with per-node configurations and Go's etcd", async ({

@@ -1,17 +1,20 @@
 /** The limits and options that decide whether a scenario or a check of the lab passes. */
 
 import { describe, expect, it } from 'vitest';
+import { warning } from '../../src/lab/check/classes.ts';
 import { overallStatusOf } from '../../src/lab/check/report/report.ts';
 import type { Observation } from '../../src/lab/check/trials/findings.ts';
 import { whoCannotWrite } from '../../src/lab/check/trials/trial.ts';
 import { CLIENT_KINDS, excerptOf, type Role } from '../../src/lab/observe/record.ts';
 import { verdictOf } from '../../src/lab/observe/verdict.ts';
 import { isHealthy } from '../../src/lab/scenario/conditions.ts';
+import type { Caveat } from '../../src/lab/scenario/result.ts';
 import {
   DEMANDS,
   END_MS,
   FAILOVER,
   finalOf,
+  idsOn,
   type Phase,
   recordOf,
   resultOf,
@@ -137,13 +140,13 @@ describe('a check', () => {
   ) {
     const { checks } = trialOf(name, FAILOVER, { ...given, demands: { ...DEMANDS, ...demands } });
     const found = checks.find((one) => one.text === text);
-    return [found?.status, ...(found?.conditionIds ?? [])].join(' ');
+    return [found?.status, ...idsOn(found)].join(' ');
   }
 
   it.each([
     [10_199, 'failed'],
-    [10_200, 'passed timing'],
-    [12_199, 'passed timing'],
+    [10_200, 'unknown timing'],
+    [12_199, 'unknown timing'],
     [12_200, 'passed'],
   ])(
     'of a downtime of 10.2 s with loop_wait 2 and a budget of %d ms has %s',
@@ -193,10 +196,9 @@ describe('a check', () => {
   );
 
   it.each<[Demands, string]>([
-    [{}, 'passed no-wal'],
-    [{ failsConditional: true }, 'failed no-wal'],
-    [{ failsConditional: true, accepted: ['timing'] }, 'failed no-wal'],
-    [{ failsConditional: true, accepted: ['timing', 'no-wal', 'rebuild'] }, 'passed'],
+    [{}, 'unknown no-wal'],
+    [{ accepted: ['timing'] }, 'unknown no-wal'],
+    [{ accepted: ['timing', 'no-wal', 'rebuild'] }, 'passed'],
   ])('with a condition and %j has %s', (demands, result) => {
     expect(check('replicas-rejoin', demands, { skippedWal: true })).toBe(result);
   });
@@ -205,9 +207,12 @@ describe('a check', () => {
     const passed = trialOf('node-crash', FAILOVER);
     const around = (status: typeof passed.status) => [passed, { ...passed, status }, passed];
     const statuses = ['passed', 'failed', 'error'] as const;
-    expect(statuses.map((status) => overallStatusOf(around(status), [], null))).toEqual(statuses);
-    expect(overallStatusOf(around('passed'), ['a defect'], null)).toBe('failed');
-    expect(overallStatusOf([], [], null)).toBe('error');
+    const statusWith = (failures: (typeof passed)[], ...warnings: Caveat[]) =>
+      overallStatusOf({ failures, readings: [], warnings }, null);
+    expect(statuses.map((status) => statusWith(around(status)))).toEqual(statuses);
+    const rules = ['ignored-harmless', 'archive-error', 'confined-error'] as const;
+    expect(rules.map((rule) => statusWith([passed], warning(rule, '')))).toEqual(statuses);
+    expect(statusWith([])).toBe('error');
   });
 
   it('of strict mode fails by a single commit without a standby', () => {

@@ -8,7 +8,7 @@ import { namesOf, type Settings } from '../../src/lab/config/options.ts';
 import { emptyRecord, type LabRecord, type Role } from '../../src/lab/observe/record.ts';
 import type { Effective } from '../../src/lab/observe/settings.ts';
 import { type Final, type Unknown, verdictOf } from '../../src/lab/observe/verdict.ts';
-import { type Result, statusOf } from '../../src/lab/scenario/result.ts';
+import { type Check, type Result, statusOf } from '../../src/lab/scenario/result.ts';
 import { parseScenario } from '../../src/lab/scenario/scenario.ts';
 
 export const END_MS = 40_000;
@@ -77,12 +77,17 @@ export const SETTINGS: Effective = {
 
 export const DEMANDS = { readings: [], walBytes: 0, maxDowntimeMs: null, failsConditional: false };
 
+/** The IDs of the findings on one result. */
+export const idsOn = (check: Check | undefined): string[] =>
+  (check?.caveats ?? []).map(({ id }) => id);
+
 /** The files of a cluster, named 1.yml, 2.yml and so on. */
 export const clusterOf = (...files: Settings[]): ClusterFiles =>
   new ClusterFiles(
     files.map((settings, i) => ({
-      ...{ path: `${i + 1}.yml`, isDynamic: 'ttl' in settings },
-      ...{ settings, text: JSON.stringify(settings) },
+      path: `${i + 1}.yml`,
+      isDynamic: 'ttl' in settings,
+      settings,
     })),
   );
 

@@ -3,8 +3,8 @@
 
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import type { Rule } from '../../src/lab/check/classes.ts';
 import { unknownIn } from '../../src/lab/check/files/misplaced.ts';
-import type { Defect } from '../../src/lab/check/files/reading.ts';
 import type { Settings } from '../../src/lab/config/options.ts';
 import { KNOWN_PATHS } from '../../src/lab/config/settings-table.ts';
 import { nested, patched } from '../../src/lab/config/user-config.ts';
@@ -65,7 +65,9 @@ export type Ability =
   | 'hasSlot'
   | 'keepsCommits';
 
-export const DEFECTS: Readonly<Record<Defect, readonly (Change & { prevents: Ability })[]>> = {
+type Cases = readonly (Change & { prevents: Ability })[];
+
+export const DEFECTS = {
   scope: [{ b: { scope: 'other' }, prevents: 'follows' }],
   'same-name': [{ b: { name: 'db-a' }, prevents: 'follows' }],
   'same-address': [{ b: { 'postgresql.connect_address': `${A}:5432` }, prevents: 'rewinds' }],
@@ -134,9 +136,9 @@ export const DEFECTS: Readonly<Record<Defect, readonly (Change & { prevents: Abi
   'synchronous-commit': [
     { both: { 'postgresql.parameters.synchronous_commit': 'off' }, prevents: 'keepsCommits' },
   ],
-};
+} satisfies Partial<Record<Rule, Cases>>;
 
-export const DEFECT_CASES = Object.entries(DEFECTS).flatMap(([rule, cases]) =>
+export const DEFECT_CASES = Object.entries<Cases>(DEFECTS).flatMap(([rule, cases]) =>
   cases.map((one) => ({ rule, ...one })),
 );
 

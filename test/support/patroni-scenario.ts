@@ -1,8 +1,16 @@
 // Runs `etcd-node lab patroni run` or `check` for tests, and checks that it leaves nothing behind.
 
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, parse } from 'node:path';
+import { dirname, join, parse } from 'node:path';
 import { expect, onTestFinished, vi } from 'vitest';
 import type { Report } from '../../src/lab/check/report/report.ts';
 import type { Result } from '../../src/lab/scenario/result.ts';
@@ -40,7 +48,7 @@ export class ScenarioRun<Json = Result> {
   /** `args` begin with the scenario. `files` are written to the working directory. */
   constructor(
     args: readonly string[],
-    files: Readonly<Record<string, string>> = {},
+    files: Readonly<Record<string, string | Buffer>> = {},
     onFinished = onTestFinished,
     verb: 'run' | 'check' = 'run',
   ) {
@@ -60,6 +68,12 @@ export class ScenarioRun<Json = Result> {
 
   file(extension: 'json' | 'xml' | 'html' | `${string}.log`): string {
     return readFileSync(`${this.#base}.${extension}`, 'utf8');
+  }
+
+  /** The names of the result files that contain the text. */
+  resultsWith(text: string): string[] {
+    const dir = dirname(this.#base);
+    return readdirSync(dir).filter((name) => readFileSync(join(dir, name)).includes(text));
   }
 
   get result(): Json {

@@ -1,12 +1,14 @@
 /** Turns a user's cluster and the flags of `check` into jobs for the labs. */
 
+import { valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';
 import { namesOf } from '../config/options.ts';
 import type { Host } from '../sandbox/host.ts';
 import type { Options } from '../scenario/scenario.ts';
-import { type ClusterFiles, parameterOf } from './files/cluster-files.ts';
-import { readingsOf } from './files/reading.ts';
-import { watchdogConditions } from './files/watchdog.ts';
+import { onlyIf, type Reading } from './classes.ts';
+import { type ClusterFiles, hbaOf, type NodeFile, parameterOf } from './files/cluster-files.ts';
+import { EVERYTHING, readingsOf } from './files/reading.ts';
+import { watchdogFaults } from './files/watchdog.ts';
 import { layoutOf } from './sandboxed/machines.ts';
 import { type Failure, failuresOf } from './trials/failures.ts';
 import type { Demands } from './trials/findings.ts';
@@ -25,6 +27,8 @@ export interface Subject
   readonly options: Options;
   /** The machine that hosts the sandbox. Absent if no sandbox is used. */
   readonly host?: Host;
+  /** Whether there is no sandbox, although the user has not turned it off. */
+  readonly lacksSandbox?: boolean;
   /** Whether the last node is added by the recommended change. */
   readonly addsNode?: boolean;
 }
@@ -33,16 +37,30 @@ export interface Subject
  * Returns the options and the sandbox plan, if any, of the lab that tests the user's cluster. Also
  * returns `readings`, the static findings on the settings that this lab cannot run.
  */
-export function planned({ cluster, options: given, host, addsNode }: Subject) {
+export function planned({ cluster, options: given, host, addsNode, lacksSandbox }: Subject) {
   const blueprint = host && { host, layout: layoutOf(cluster, given, addsNode, host) };
   const options: Options = blueprint
     ? { ...given, members: blueprint.layout.etcd.members.length }
     : { members: given.sites ? 3 : 1, ...given, ...cluster.optionsFor(given.nodes ?? 3) };
   const readings = [
     ...(blueprint?.layout.readings ?? readingsOf(cluster, given.allowCommands)),
-    ...watchdogConditions(cluster, blueprint !== undefined && Number(options.members) >= 3),
+    ...(lacksSandbox ? withoutSandbox(cluster) : []),
+    ...watchdogFaults(cluster, blueprint !== undefined && Number(options.members) >= 3),
   ];
   return { options, blueprint, readings };
+}
+
+/** The addresses, logins and DCS, which only the sandbox runs. */
+const CONNECTIONS = [
+  ...['listen', 'connect_address', 'authentication'].map((key) => `postgresql.${key}`),
+  ...'restapi ctl etcd etcd3 consul exhibitor kubernetes raft zookeeper'.split(' '),
+];
+
+function withoutSandbox({ nodes }: ClusterFiles): Reading[] {
+  const isReplaced = (file: NodeFile): boolean =>
+    hbaOf(file) !== undefined || CONNECTIONS.some((path) => valueAt(file.settings, path));
+  const text = 'your addresses, logins and DCS work: without a sandbox, the lab replaced them';
+  return nodes.some(isReplaced) ? [onlyIf('no-sandbox', EVERYTHING, text)] : [];
 }
 
 /** PostgreSQL's default for shared_buffers, and the most that a node of a check gets. */
@@ -78,7 +96,7 @@ export function jobsFor(
   const { cluster, options: given, host: _host, ...limits } = subject;
   const { options, blueprint, readings } = planned(subject);
   // With restore_command, an archive would supply missing WAL. The lab has no archive, so it writes
-  // no extra WAL, and the result is conditional instead of failed.
+  // no extra WAL, and the result is unknown instead of failed.
   const lacksArchive =
     !given.allowCommands && cluster.nodes.every((file) => parameterOf(file, 'restore_command'));
   const common: Demands = {

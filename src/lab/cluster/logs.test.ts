@@ -1,5 +1,8 @@
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { postgresErrorIn } from './logs.ts';
+import { keepLogs, postgresErrorIn } from './logs.ts';
 
 const FORKED = 'new timeline 2 forked off current database system timeline 1';
 
@@ -16,3 +19,18 @@ it.each([
     expect(postgresErrorIn(lines)).toBe(reason);
   },
 );
+
+it('the kept logs lack the passwords in logged commands, and keep the other lines', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'logs-'));
+  const lines = [
+    'DETAIL:  The failed archive command was: push -p Secret-1 pg_wal/1',
+    "ERROR: Failed to execute ['/bin/move', 'Secret-2', 'on_start']",
+    'INFO: connecting to postgres://copy:Secret-3@db1 with password=Secret-4',
+    'INFO: no action. I am (pg1), the leader with the lock',
+  ];
+  writeFileSync(join(dir, 'pg1.log'), lines.join('\n'));
+  await keepLogs(dir, join(dir, 'kept.'));
+  const kept = readFileSync(join(dir, 'kept.pg1.log'), 'utf8');
+  expect(kept).not.toContain('Secret');
+  expect(kept).toMatch(/was: push\n.*\/bin\/move.*\n.*db1.*\n.*the leader with the lock$/);
+});

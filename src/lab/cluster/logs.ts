@@ -1,8 +1,9 @@
 /** Finds the cause of a problem in the logs of a lab's programs, and keeps copies of them. */
 
 import { closeSync, existsSync, fstatSync, openSync, readSync, statSync } from 'node:fs';
-import { copyFile, readdir } from 'node:fs/promises';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { withoutSecrets } from '../config/commands.ts';
 import { type Directory, logsOf } from '../config/directory.ts';
 import { decisionIn, withoutArguments } from '../observe/timeline.ts';
 
@@ -96,9 +97,14 @@ export function lastMessageOf(lab: Directory, node: string): string {
   return `Patroni says "${decision}"${error === undefined ? '' : `, PostgreSQL "${error}"`}`;
 }
 
-/** Copies pg1.log to `prefix` + "pg1.log", and so on. */
+/** Copies pg1.log to `prefix` + "pg1.log", and so on. Safety: a logged command can hold a password. */
 export async function keepLogs(folder: string, prefix: string): Promise<void> {
   for (const file of existsSync(folder) ? await readdir(folder) : []) {
-    if (file.endsWith('.log')) await copyFile(join(folder, file), prefix + file);
+    if (!file.endsWith('.log')) continue;
+    const lines = (await readFile(join(folder, file), 'utf8')).split('\n');
+    await writeFile(
+      prefix + file,
+      lines.map((line) => withoutSecrets(withoutArguments(line))).join('\n'),
+    );
   }
 }

@@ -54,7 +54,7 @@ interface Member {
 
 const isSync = ({ role }: Member): boolean => /^(sync|quorum)_standby$/.test(role);
 
-async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<string> {
+export async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<string> {
   if (!hasQuorum(lab)) throw labError('etcd has no quorum: "heal" restarts its members');
   const { folder: cwd, end } = lab;
   const options = { cwd, ...asUser(null), timeout: PATRONICTL_MS_MAX, signal: end.signal };

@@ -181,7 +181,7 @@ async function describeEtcd(options: Options, program: string): Promise<string> 
   return `etcd ${version} (${program})`;
 }
 
-function notInstalled(what: string): CommandError {
+export function notInstalled(what: string): CommandError {
   const advice = 'On Debian: apt-get install postgresql patroni python3-etcd';
   return labError(`${what} is not installed. ${advice}`);
 }

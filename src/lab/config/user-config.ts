@@ -247,7 +247,7 @@ export function checkSetting(setting: string, allowCommands = false): void {
 }
 
 export function readConfig(path: string): Settings {
-  const { settings } = readYaml(path);
+  const settings = readYaml(path);
   if (['bootstrap', 'postgresql', 'tags'].some((key) => key in settings) && !('ttl' in settings)) {
     return settings;
   }
@@ -265,11 +265,10 @@ export function readText(path: string): string {
   }
 }
 
-export function readYaml(path: string): { text: string; settings: Settings } {
-  const text = readText(path);
-  const settings = parseYaml(path, text, YAML);
+export function readYaml(path: string): Settings {
+  const settings = parseYaml(path, readText(path), YAML);
   if (!isMapping(settings)) throw labError(`cannot read ${path}: expected a mapping of settings`);
-  return { text, settings };
+  return settings;
 }
 
 export const describeChanges = (changes: readonly ConfigChange[]): string =>

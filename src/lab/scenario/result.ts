@@ -9,16 +9,22 @@ import type { Finding } from './expectations.ts';
 import { escaped } from './markup.ts';
 import type { Line } from './source.ts';
 
+/** A finding of `check` that a run does not measure. check/classes.ts says what each status means. */
+export interface Caveat {
+  /** The ID that `--accept` takes. */
+  readonly id: string;
+  readonly status: 'failed' | 'unknown' | 'conditional';
+  readonly text: string;
+}
+
 /** The result of one of a scenario's expectations, or of an `until` step that timed out. */
 export interface Check extends Line, Finding {
   readonly notes?: readonly string[];
   /** The assumptions behind this result that the lab could not verify (`check` command only). */
   readonly conditions?: readonly string[];
-  /** The ID of each of `conditions`, for `--accept`. */
-  readonly conditionIds?: readonly string[];
-  /** The defects in the user's configuration files that fail this result (`check` command only). */
-  readonly defects?: readonly string[];
-  /** The status that the run observed, if `defects` or `conditions` changed `status` to failed. */
+  /** The findings on this result: the faults, and those behind `conditions` (`check` command only). */
+  readonly caveats?: readonly Caveat[];
+  /** The status that the run observed, if `caveats` changed `status`. */
   readonly labStatus?: Finding['status'];
   readonly labObserved?: string;
 }
@@ -62,9 +68,11 @@ export interface Labelled extends Pick<Check, 'conditions'> {
   readonly isConditional?: boolean;
 }
 
-/** A conditional pass has the status `passed`, but is labelled CONDITIONAL instead of PASS. */
-export const labelOf = ({ status, conditions = [], isConditional }: Labelled): string =>
-  status === 'passed' && (isConditional || conditions.length > 0) ? 'CONDITIONAL' : LABELS[status];
+/** A result that holds only on conditions is labelled CONDITIONAL if it passes, and else UNKNOWN. */
+export function labelOf({ status, conditions = [], isConditional }: Labelled): string {
+  if (status === 'failed' || !(isConditional || conditions.length > 0)) return LABELS[status];
+  return status === 'passed' ? 'CONDITIONAL' : LABELS.unknown;
+}
 
 export const versionsOf = ({ versions }: Pick<Session, 'versions'>): string =>
   `Patroni ${versions.patroni}, PostgreSQL ${versions.postgres}, ${versions.etcd}`;

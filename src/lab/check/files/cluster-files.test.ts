@@ -70,25 +70,25 @@ it('the check maps real node names to lab names, and puts a promotable node firs
 
 const CHANGE = { 'bootstrap.dcs.failsafe_mode': true, 'watchdog.mode': 'required' };
 
+const WATCHDOG = { watchdog: { mode: 'required' } };
+
 it.each([
   [
-    'keeps comments',
-    { a: '# mine\nbootstrap:\n  dcs:\n    ttl: 30 # why\n' },
-    [
-      '# mine\nbootstrap:\n  dcs:\n    ttl: 30 # why\n    failsafe_mode: true\nwatchdog:\n  mode: required\n',
-    ],
+    'keeps the other settings',
+    { a: 'bootstrap:\n  dcs:\n    ttl: 30\n' },
+    [{ bootstrap: { dcs: { ttl: 30, failsafe_mode: true } }, ...WATCHDOG }],
   ],
   [
     'fills an empty section',
     { a: 'bootstrap:\nwatchdog:\n' },
-    ['bootstrap:\n  dcs:\n    failsafe_mode: true\nwatchdog:\n  mode: required\n'],
+    [{ bootstrap: { dcs: { failsafe_mode: true } }, ...WATCHDOG }],
   ],
   [
     "adds a node's file to the output of show-config",
     { a: 'ttl: 30\n' },
-    ['ttl: 30\nfailsafe_mode: true\n', 'watchdog:\n  mode: required\n'],
+    [{ ttl: 30, failsafe_mode: true }, WATCHDOG],
   ],
-])('applying a recommended change to Patroni configuration files %s', (_, files, texts) => {
+])('applying a recommended change to Patroni configuration files %s', (_, files, expected) => {
   const { sources } = read(files).changed(CHANGE);
-  expect(sources.map(({ text }) => text)).toEqual(texts);
+  expect(sources.map(({ settings }) => settings)).toEqual(expected);
 });

@@ -1,10 +1,12 @@
 import { expect, it } from 'vitest';
 import { clusterOf } from '../../../../test/support/lab-result.ts';
 import { filesWith } from '../../../../test/support/patroni-rules.ts';
+import type { Settings } from '../../config/options.ts';
 import { misplacedIn } from './misplaced.ts';
 import { readingsOf } from './reading.ts';
 
 const PG = 'bootstrap.dcs.postgresql';
+const warningsOf = (both: Settings) => misplacedIn(clusterOf(...filesWith({ both }))).warnings;
 
 it.each([
   [`${PG}.synchronous_mode`, 'bootstrap.dcs.synchronous_mode'],
@@ -17,11 +19,51 @@ it.each([
   ['postgresql.parameters.wal_keep_size', `${PG}.parameters.wal_keep_size`],
   ['bootstrap.dcs.synchronous_commit', `${PG}.parameters.synchronous_commit`],
 ])('the check warns that the misplaced Patroni setting %s belongs at %s', (id, place) => {
-  const warningsOf = (both = {}) => misplacedIn(clusterOf(...filesWith({ both }))).warnings;
-  expect(warningsOf({ [id]: 'on' })).toEqual([
+  expect(warningsOf({ [id]: 'other' })).toMatchObject([
     { id, text: expect.stringContaining(` is ${place}.`) },
   ]);
   expect(warningsOf({ [place]: 'on' })).toEqual([]);
+});
+
+it.each<[string, unknown]>([
+  [`${PG}.synchronous_mode`, true],
+  ['bootstrap.failsafe_mode', false],
+  ['bootstrap.dcs.watchdog', { mode: 'required' }],
+  ['bootstrap.dcs.tags', { nofailover: true }],
+  ['postgresql.parameters.wal_keep_size', '2GB'],
+  ['bootstrap.dcs.synchronus_mode', true],
+  ['bootstrap.dcs.synchronous-mode', true],
+  ['bootstrap.dcs.Synchronous_Mode', true],
+  ['bootstrap.dcs.sync_mode', true],
+  ['bootstrap.dcs.failsafe', true],
+  ['watchdgo', { mode: 'required' }],
+  ['watchdog.mod', 'required'],
+  ['tags.no_failover', true],
+  [`${PG}.use_pgrewind`, true],
+  [`${PG}.parameters.synchronous_comit`, 'remote_apply'],
+  ['bootstrap.dcs.synchronous_mode', 'ture'],
+  ['watchdog.mode', 'requierd'],
+])('it is a fault that Patroni ignores %s: %j', (id, value) => {
+  expect(warningsOf({ [id]: value })).toMatchObject([{ id, status: 'failed' }]);
+});
+
+it.each<Settings>([
+  { 'postgresql.parameters': { wal_level: 'hot_standby', max_wal_senders: '10' } },
+  { 'postgresql.use_slots': 'on' },
+  { 'bootstrap.dcs.use_pg_rewind': true },
+  { 'bootstrap.dcs.synchronous_mode': 'quorum', 'watchdog.mode': false },
+  { 'bootstrap.dcs.synchronous_mode': '$MODE' },
+  { tags: { sync: 'daily', nosync: false } },
+  { 'postgresql.parameters': { Synchronous_Commit: 'on', synchronized_standby_slots: 'a' } },
+])('%j is no finding, since it is in effect or equals what is', (both) => {
+  expect(warningsOf(both)).toEqual([]);
+});
+
+it.each<Settings>([
+  { 'postgresql.parameters.max_connections': 500 },
+  { 'bootstrap.dcs.tags': { nofailover: false } },
+])('%j is ignored, but that harms no failover', (both) => {
+  expect(warningsOf(both)).toMatchObject([{ status: 'conditional' }]);
 });
 
 it('a configuration key that Patroni never reads is listed as unread, without a warning', () => {

@@ -3,6 +3,7 @@ import { clusterOf, DEMANDS, FAILOVER, trialOf } from '../../../../test/support/
 import {
   A,
   B,
+  type Change,
   DEFECT_CASES,
   filesWith,
   soundFile,
@@ -15,9 +16,13 @@ import { admits } from './access.ts';
 import { readingsOf } from './reading.ts';
 
 const PG = 'bootstrap.dcs.postgresql';
+const NO_FAILSAFE = { 'bootstrap.dcs.failsafe_mode': false };
+const LOCAL_API = { 'restapi.connect_address': '127.0.0.1:8008' };
+/** The statuses of findings that are no faults. */
+const OPEN = 'conditional|unknown';
 const rulesOf = (files: Settings[], wanted: string, allowCommands = false): string[] =>
   readingsOf(clusterOf(...files), allowCommands).flatMap(({ rule, status }) =>
-    status === wanted ? rule : [],
+    status.match(wanted) ? rule : [],
   );
 
 it('the configuration check reports no problem for valid files, or for a file without addresses', () => {
@@ -48,7 +53,6 @@ it.each<[string, Settings]>([
   ['etcd-credentials', { 'etcd3.username': 'patroni' }],
   ['watchdog', { 'watchdog.mode': 'required' }],
   ['citus', { 'citus.group': 0 }],
-  ['power-cut', { 'postgresql.parameters.fsync': false }],
   ['checksums', { [`${PG}.parameters.wal_log_hints`]: 'off' }],
   ['included-file', { 'postgresql.custom_conf': '/etc/more.conf' }],
   ['program', { 'postgresql.bin_name.pg_rewind': 'rewind' }],
@@ -56,27 +60,48 @@ it.each<[string, Settings]>([
   ['forwarding', { 'postgresql.listen': '0.0.0.0:6432' }],
   ['forwarding', { 'postgresql.listen': `127.0.0.1,${A}` }],
   ['forwarding', { 'restapi.listen': '0.0.0.0:8009' }],
-  ['restapi-address', { 'restapi.connect_address': `${A}:8008` }],
   ['pg_hba-unknown', { [`${PG}.pg_hba`]: null }],
   ['pg_hba-unknown', { 'postgresql.parameters.hba_file': '/etc/hba' }],
   ['pg_hba-local', { [`${PG}.pg_hba`]: ['host all,replication all 10.0.0.0/8 md5'] }],
-  ['pg_hba-replication', { [`${PG}.pg_hba`]: ['host all,replication all .example.org md5'] }],
+  ['pg_hba-unclear', { [`${PG}.pg_hba`]: ['host all,replication all .example.org md5'] }],
   ['rewind-role', { 'postgresql.authentication.rewind.username': 'postgres' }],
   ['login-tls', { 'postgresql.authentication.replication.sslrootcert': '/ca' }],
-  ['password', { 'postgresql.authentication.replication.password': null }],
+  ['no-password', { 'postgresql.authentication.replication.password': null }],
   ['restapi-tls', { 'restapi.certfile': '/cert' }],
-  ['restapi-allowlist', { 'restapi.allowlist': ['db.example.org'] }],
+  ['restapi-unclear', { 'restapi.allowlist': ['db.example.org'] }],
   ['no-address', { 'restapi.connect_address': null }],
+  ['config_dir', { 'postgresql.config_dir': '/etc/postgresql' }],
+  ['no-user', { 'postgresql.authentication.replication': null }],
+  ['placeholder', { name: '$NAME' }],
   ['slot-database', { ...WITH_SLOT, 'bootstrap.dcs.slots.feed.plugin': 'wal2json' }],
 ])(
   'the configuration check reports its rule "%s" as conditional for the Patroni settings %j',
   (rule, both) => {
     const files = filesWith({ both });
-    expect(rulesOf(files, 'conditional')).toContain(rule);
+    expect(rulesOf(files, OPEN)).toContain(rule);
     expect(rulesOf(files, 'failed')).toEqual([]);
-    expect(rulesOf(files, 'conditional', true)).not.toContain('command');
+    expect(rulesOf(files, OPEN, true)).not.toContain('command');
   },
 );
+
+it.each<[string, Change]>([
+  ['power-cut', { both: { 'postgresql.parameters.fsync': false } }],
+  ['power-cut', { both: { [`${PG}.parameters.full_page_writes`]: 'off' } }],
+  ['power-cut', { both: { 'postgresql.parameters.synchronous_commit': 'remote_write' } }],
+  ['restapi-address', { both: { 'restapi.connect_address': `${A}:8008` } }],
+  ['restapi-address', { both: NO_FAILSAFE, b: LOCAL_API }],
+  ['scope', { b: { etcd3: null, 'etcd.hosts': 'x,y,z' } }],
+])('the configuration check computes the fault "%s" from %j', (rule, change) => {
+  expect(rulesOf(filesWith(change), 'failed')).toEqual([rule]);
+});
+
+it.each<Change>([
+  { both: { 'postgresql.parameters': { fsync: 'on', synchronous_commit: 'remote_apply' } } },
+  { both: NO_FAILSAFE, b: { ...LOCAL_API, 'tags.nofailover': true } },
+  { both: { etcd3: null, 'etcd.hosts': 'x,y,z' } },
+])('the configuration check finds no fault in %j', (change) => {
+  expect(rulesOf(filesWith(change), 'failed')).toEqual([]);
+});
 
 it('a failover result carries the caveat that a configured restore_command can stop the standbys', () => {
   const readings = readingsOf(
@@ -96,7 +121,7 @@ it("given one node's file, the check tests its address only against pg_hba rules
   expect(rulesOf(fileWith(`${PG}.pg_hba`), 'failed')).toEqual(['pg_hba-replication']);
   expect(rulesOf(fileWith('bootstrap.pg_hba'), 'failed')).toEqual(['pg_hba-replication']);
   expect(rulesOf(fileWith('postgresql.pg_hba'), 'failed')).toEqual([]);
-  expect(rulesOf([soundFile('a', A)], 'conditional')).toContain('pg_hba-replication');
+  expect(rulesOf([soundFile('a', A)], OPEN)).toContain('pg_hba-unclear');
 });
 
 it.each([
@@ -121,18 +146,20 @@ it.each([
   },
 );
 
-it('a pass that rests on an untested assumption is labelled CONDITIONAL, and fails only with failsConditional', () => {
-  const readings = readingsOf(clusterOf({ bootstrap: {}, postgresql: { pre_promote: '/fence' } }));
+it('a pass that rests on what no lab can verify is labelled CONDITIONAL, and fails only with failsConditional', () => {
+  const readings = readingsOf(clusterOf({ bootstrap: {}, watchdog: { mode: 'required' } }));
   const trialWith = (name: string, failsConditional = false) =>
     trialOf(name, FAILOVER, { demands: { ...DEMANDS, readings, failsConditional } });
   const trial = trialWith('node-crash');
   expect([trial.status, labelOf(trial)]).toEqual(['passed', 'CONDITIONAL']);
-  expect(junitOf(trial)).toMatch(/failures="0".*name="condition" value="pre_promote succeeds/s);
+  expect(junitOf(trial)).toMatch(/failures="0".*name="condition" value="Patroni can open/s);
   for (const name of ['postgres-crash', 'standby-then-primary']) {
     expect(labelOf(trialWith(name)), `a promotion in ${name}`).toBe('CONDITIONAL');
   }
   expect(labelOf(trialWith('dcs-outage', true))).toBe('PASS');
-  expect(junitOf(trialWith('node-crash', true))).toMatch(/<failure message="Only if pre_promote/);
+  expect(junitOf(trialWith('node-crash', true))).toMatch(
+    /<failure message="Only if Patroni can open/,
+  );
 });
 
 it('a failure test that passed in the lab is reported as failed if the files turn synchronous_commit off', () => {

@@ -50,19 +50,19 @@ it('the check refuses an environment file in a legacy code page', () => {
 });
 
 it.each([
-  [undefined, ['conditional']],
+  [undefined, ['placeholder', 'pg_hba-unclear', 'placeholder']],
   ['replicator', []],
-  ['other', ['failed', 'failed']],
+  ['other', ['pg_hba-replication', 'pg_hba-replication']],
 ])(
   'the check uses inherited environment variables only to fill placeholders (value: %s)',
-  (name, statuses) => {
+  (name, ids) => {
     const both = { 'postgresql.authentication.replication.username': `\${USER_NAME}` };
     const inherited = { PATRONI_REPLICATION_USERNAME: name, PATRONI_NAME: 'same' };
     const cluster = new ClusterFiles(clusterOf(...filesWith({ both })).sources, {
       ...NO_SUPPLEMENTS,
       inherited,
     });
-    expect(readingsOf(cluster).map(({ status }) => status)).toEqual(statuses);
+    expect(readingsOf(cluster).map(({ id }) => id)).toEqual(ids);
   },
 );
 

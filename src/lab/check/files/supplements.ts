@@ -1,10 +1,11 @@
-/** Reads a node's inputs besides patroni.yml: environment variables, pg_hba.conf and host names. */
+/** Reads a node's inputs besides patroni.yml: variables, PostgreSQL's files and host names. */
 
 import { isIPv4 } from 'node:net';
 import { labError, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { Settings } from '../../config/options.ts';
 import { nested, patched, readText } from '../../config/user-config.ts';
+import { type Parameters, readPostgresqlConf } from './postgresql-conf.ts';
 
 type Variables = Readonly<Record<string, string>>;
 
@@ -12,6 +13,7 @@ type Variables = Readonly<Record<string, string>>;
 export interface Supplements {
   readonly variables: readonly Variables[];
   readonly hba: readonly (readonly string[])[];
+  readonly conf: readonly Parameters[];
   readonly hosts: ReadonlyMap<string, string>;
   /**
    * The environment of this process. Its Patroni variables apply only to settings whose value in
@@ -23,6 +25,7 @@ export interface Supplements {
 export const NO_SUPPLEMENTS: Supplements = {
   variables: [],
   hba: [],
+  conf: [],
   hosts: new Map(),
   inherited: {},
 };
@@ -42,6 +45,20 @@ const PATHS: readonly (readonly [RegExp, string])[] = [
   [/^log_?(\w+)$/, 'log.$1'],
 ];
 
+/** The settings that a lab can supply if they have a placeholder. */
+const SUPPLIED = [
+  'name',
+  ...['restapi', 'postgresql'].flatMap((one) => [`${one}.listen`, `${one}.connect_address`]),
+  ...['superuser', 'replication', 'rewind'].map(
+    (one) => `postgresql.authentication.${one}.username`,
+  ),
+  ...['etcd', 'etcd3'].flatMap((one) =>
+    ['proxy', 'url', 'hosts', 'host'].map((key) => `${one}.${key}`),
+  ),
+  ...['postgresql', 'bootstrap', 'bootstrap.dcs.postgresql'].map((one) => `${one}.pg_hba`),
+  'restapi.allowlist',
+];
+
 /** Whether `value` is a template such as `${NAME}` or `{{ name }}`. Patroni expands neither. */
 export const isPlaceholder = (value: unknown): boolean =>
   typeof value === 'string' && /\$\{\w.*\}|\{\{.*\}\}|^\$[A-Z][A-Z_]+(:\d+)?$/.test(value);
@@ -52,9 +69,11 @@ function pathOf(variable: string): string | undefined {
   return pattern && name.replace(pattern, path);
 }
 
-/** Returns the variable that sets `path`, for the settings that name a node, an address or a user. */
-export const variableOf = (path: string): string =>
-  `PATRONI_${path.replace('postgresql.authentication.', '').replaceAll('.', '_').toUpperCase()}`;
+/** Returns the variable that sets `path`, if there is one. */
+export function variableOf(path: string): string | undefined {
+  const name = path.replace('postgresql.authentication.', '').replaceAll('.', '_').toUpperCase();
+  return pathOf(`PATRONI_${name}`) === path ? `PATRONI_${name}` : undefined;
+}
 
 function parsed(path: string, text: string): unknown {
   if (/\.(hosts|allowlist)$/.test(path)) return text.replace(/^\[|\]$/g, '').match(/[^\s'",]+/g);
@@ -93,6 +112,7 @@ export function readSupplements(pathsOf: (flag: string) => readonly string[]): S
   return {
     variables: pathsOf('env').map(readVariables),
     hba: pathsOf('pg-hba').map(linesOf),
+    conf: pathsOf('postgresql-conf').map(readPostgresqlConf),
     hosts: new Map(pathsOf('hosts').flatMap(readHosts)),
     inherited: process.env,
   };
@@ -100,7 +120,7 @@ export function readSupplements(pathsOf: (flag: string) => readonly string[]): S
 
 /**
  * Applies the environment variables of node `index` to `file`. Returns the resulting settings, the
- * remaining variables and the node's pg_hba rules.
+ * remaining variables and PostgreSQL's files. A setting that keeps a placeholder is removed.
  */
 export function supplemented(file: Settings, all: Supplements, index: number) {
   const variables = Object.entries(all.variables[index] ?? all.variables[0] ?? {});
@@ -113,5 +133,10 @@ export function supplemented(file: Settings, all: Supplements, index: number) {
     if (path && text) settings = patched(settings, nested(path.split('.'), parsed(path, text)));
   }
   const env: Variables = Object.fromEntries(variables.filter(([name]) => !pathOf(name)));
-  return { settings, env, hba: all.hba[index] ?? all.hba[0] };
+  const placeholders = SUPPLIED.filter((path) =>
+    [valueAt(settings, path)].flat().some(isPlaceholder),
+  );
+  for (const path of placeholders) settings = patched(settings, nested(path.split('.'), null));
+  const hba = all.hba[index] ?? all.hba[0];
+  return { settings, env, placeholders, hba, conf: all.conf[index] ?? all.conf[0] };
 }

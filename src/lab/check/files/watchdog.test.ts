@@ -4,7 +4,7 @@ import { filesWith } from '../../../../test/support/patroni-rules.ts';
 import type { Settings } from '../../config/options.ts';
 import { OUTAGES } from '../trials/failures.ts';
 import { bearsOn } from './reading.ts';
-import { ttlForWatchdogs, watchdogConditions } from './watchdog.ts';
+import { ttlForWatchdogs, watchdogFaults } from './watchdog.ts';
 
 const timing = (ttl: number, loop_wait: number, retry_timeout: number) => ({
   'bootstrap.dcs': { ttl, loop_wait, retry_timeout },
@@ -39,10 +39,10 @@ it('the watchdog of a node that no failure promotes counts too', () => {
 
 it.each([
   [true, ['dcs-hang']],
-  [false, OUTAGES],
-])('if Patroni waits in full (%s), a short watchdog puts a condition on %j', (isFull, names) => {
-  const conditions = watchdogConditions(clusterWith({}), isFull);
-  const hasCondition = (name: string): boolean =>
-    conditions.some((one) => bearsOn(one, { name, course: 'lasting' }, 'writes-resume'));
-  expect([...OUTAGES, 'standby-loss', 'patroni-hang'].filter(hasCondition)).toEqual(names);
+  [false, ['dcs-hang', 'dcs-cut']],
+])('if Patroni waits in full (%s), a short watchdog fails %j', (isFull, names) => {
+  const faults = watchdogFaults(clusterWith({}), isFull);
+  const isFailed = (name: string): boolean =>
+    faults.some((one) => bearsOn(one, { name, course: 'lasting' }, 'writes-resume'));
+  expect([...OUTAGES, 'standby-loss', 'patroni-hang'].filter(isFailed)).toEqual(names);
 });

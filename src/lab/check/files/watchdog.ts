@@ -5,9 +5,10 @@
 
 import { mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn, watchdogModeOf } from '../../config/features.ts';
+import { fails, type Reading } from '../classes.ts';
 import { etcdHostsOf, etcdOf } from './access.ts';
 import { type ClusterFiles, DCS, type NodeFile } from './cluster-files.ts';
-import { FAILSAFE, onlyIf, type Reading } from './reading.ts';
+import { FAILSAFE } from './reading.ts';
 
 /**
  * How often one cycle can wait for all members: for its request, and then for the member list. Once
@@ -42,16 +43,17 @@ export function ttlForWatchdogs({ nodes }: ClusterFiles): number | undefined {
 }
 
 /**
- * Returns a condition if a watchdog can reset the primary during an outage of etcd. `waitsInFull`
+ * Returns a fault if a watchdog can reset the primary during an outage of etcd. `waitsInFull`
  * says whether Patroni waits as long in the lab as on real machines. It does not outside a sandbox,
  * where the lab sets `use_proxies`, or if one member takes the place of several.
  */
-export function watchdogConditions(cluster: ClusterFiles, waitsInFull: boolean): Reading[] {
+export function watchdogFaults(cluster: ClusterFiles, waitsInFull: boolean): Reading[] {
   const ttl = ttlForWatchdogs(cluster);
   if (ttl === undefined) return [];
   const text =
-    'etcd never stays silent: Patroni can wait for it until the watchdog resets a healthy ' +
-    `primary (set ttl to at least ${ttl}, or lower retry_timeout)`;
-  const affects = waitsInFull ? { 'dcs-hang': FAILSAFE['dcs-outage'] } : FAILSAFE;
-  return [onlyIf('watchdog-timeout', affects, text)];
+    'Patroni can wait for a silent etcd until the watchdog resets a healthy primary. ' +
+    `Set ttl to at least ${ttl}, or lower retry_timeout.`;
+  const checks = FAILSAFE['dcs-outage'];
+  const affects = { 'dcs-hang': checks, ...(!waitsInFull && { 'dcs-cut': checks }) };
+  return [fails('watchdog-timeout', affects, text)];
 }

@@ -5,11 +5,19 @@ import { namesOf, type Settings } from '../../config/options.ts';
 import { formatSites } from '../../config/sites.ts';
 import { nested, patched } from '../../config/user-config.ts';
 import type { Check } from '../../scenario/result.ts';
-import { type ClusterFiles, DCS } from '../files/cluster-files.ts';
+import { DCS } from '../files/cluster-files.ts';
 import { failuresFor, jobsFor, planned, type Subject } from '../plan.ts';
 import type { Job } from '../trials/runner.ts';
 import type { Trial } from '../trials/trial.ts';
-import { type Remedy, remediesFor, settingsOf, type Terms, withWatchdogTtl } from './remedies.ts';
+import {
+  idsIn,
+  isRejoinFault,
+  type Remedy,
+  remediesFor,
+  settingsOf,
+  type Terms,
+  withWatchdogTtl,
+} from './remedies.ts';
 
 export interface Advice {
   readonly diff: string;
@@ -18,8 +26,8 @@ export interface Advice {
   readonly parts: readonly (Terms & { readonly change: string })[];
   /** The patronictl command that applies the change's dynamic settings. Null if it has none. */
   readonly command: string | null;
-  /** The changed copies of the user's files. */
-  readonly files: { readonly original: string; readonly changed: string }[];
+  /** The path of the file that has the changed settings, if there are any. */
+  readonly file?: string;
   /** The failures that had a bad result, run with the change. */
   readonly reruns: Trial[];
   /** The other failures, run with the change to measure its drawbacks. */
@@ -52,7 +60,8 @@ export function curedBy({ reruns, priceRuns, unsafeBefore, newDefects }: Advice)
   const risks = [...reruns, ...priceRuns].flatMap(unsafeIn);
   if (risks.some((risk) => !unsafeBefore.includes(risk))) return [];
   const holds = (check: Check): boolean =>
-    inLab(check) === 'passed' && !check.defects?.some((text) => newDefects.includes(text));
+    inLab(check) === 'passed' &&
+    !check.caveats?.some(({ id, text }) => isRejoinFault(id) || newDefects.includes(text));
   return reruns
     .filter((trial) => !isOpen(trial) && trial.checks.every(holds))
     .map(({ name }) => name);
@@ -63,7 +72,8 @@ const defectsOf = (subject: Subject): string[] =>
 
 interface Planned {
   readonly advice: Advice;
-  readonly changed: ClusterFiles;
+  /** The changed settings alone, in the form of a patroni.yml. */
+  readonly change: Settings;
   /** The jobs that fill in `advice.reruns` and `advice.priceRuns`. */
   readonly jobs: readonly Job[];
 }
@@ -102,6 +112,7 @@ export function planAdvice(
       (trial) =>
         trial.name === name &&
         (trial.checks.some((check) => inLab(check) === 'failed') ||
+          idsIn(trial).includes('watchdog-timeout') ||
           [...remediesFor(trial, file, names)].length > 0),
     );
   const failures = failuresFor(changed).flatMap((failure) => {
@@ -116,8 +127,9 @@ export function planAdvice(
   const priceRuns: Trial[] = [];
   const into = (name: string): Trial[] => (wasBad(name) ? reruns : priceRuns);
   const tree = Object.entries(set).map(([path, value]) => nested(path.split('.'), value));
+  const change = tree.reduce(patched, {});
   const diff = [
-    ...diffOf(file, tree.reduce(patched, {})),
+    ...diffOf(file, change),
     ...(addsNode ? ['- --nodes 2', '+ --nodes 3'] : []),
     ...(sites ? [`- --sites ${formatSites(names.sites)}`, `+ --sites ${sites}`] : []),
   ];
@@ -126,14 +138,13 @@ export function planAdvice(
     prices: [...new Set(remedies.map(({ price }) => price))],
     parts: [...new Set(remedies.map(({ price }) => price))].map((one) => partOf(one, remedies)),
     command: commandFor(set),
-    files: [],
     reruns,
     priceRuns,
     unsafeBefore: trials.flatMap(unsafeIn),
     newDefects: defectsOf(changed).filter((text) => !defectsOf(subject).includes(text)),
   };
   const jobs = jobsFor(changed, failures, into, ' with the change');
-  return { advice, changed: changed.cluster, jobs };
+  return { advice, change, jobs };
 }
 
 function describe({ set, sites, addsNode }: Remedy): string {

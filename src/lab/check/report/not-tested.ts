@@ -5,8 +5,6 @@ import { hbaOf } from '../files/cluster-files.ts';
 import { planned, type Subject } from '../plan.ts';
 import { MB } from '../trials/wal.ts';
 
-export const HOW_TO_RUN_COMMANDS = '--allow-commands runs your commands, confined in the sandbox.';
-
 /** Yields the gaps that follow from the user's files and flags. */
 export function* gapsOf(subject: Subject, skipped: readonly string[]): Generator<string> {
   const { cluster, walBytes } = subject;
@@ -39,5 +37,5 @@ export function* limitsOf({ options, walBytes }: Subject): Generator<string> {
   if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
   yield options.allowCommands
     ? 'What a callback does once it has started: Patroni ignores its exit code.'
-    : `Callbacks, fencing scripts and archives. ${HOW_TO_RUN_COMMANDS}`;
+    : 'Callbacks, fencing scripts and archives (--allow-commands).';
 }

@@ -59,13 +59,13 @@ ${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idO
   return documentOf(report, summaryOf(report), body);
 }
 
-function changeOf({ diff, parts, files, command }: Advice): Markup {
+function changeOf({ diff, parts, file, command }: Advice): Markup {
   const terms = parts.map(
     (part) => html`<h3>${part.change}</h3>
 <ul>${termsOf(part).map(([label, text]) => html`<li><b>${label}:</b> ${text}`)}</ul>`,
   );
   return html`<pre>${diff}</pre>${terms}
-${files.length > 0 ? html`<h3>Changed files</h3><ul>${files.map((file) => html`<li>${describeFile(file)}`)}</ul>` : ''}
+${file === undefined ? '' : html`<p>${describeFile(file)}</p>`}
 ${command === null ? '' : html`<p>${HOW_TO_APPLY}</p><pre>${command}</pre>`}`;
 }
 

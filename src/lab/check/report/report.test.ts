@@ -2,13 +2,14 @@ import { expect, it } from 'vitest';
 import {
   DEMANDS,
   FAILOVER,
+  idsOn,
   recordOf,
   SETTINGS,
   STEADY,
   trialOf,
 } from '../../../../test/support/lab-result.ts';
 import { junitOf, labelOf } from '../../scenario/result.ts';
-import { onlyIf } from '../files/reading.ts';
+import { onlyIf, warning } from '../classes.ts';
 import type { Trial } from '../trials/trial.ts';
 import { pageOf } from './page.ts';
 import { findingsOf, type Report, textOf } from './report.ts';
@@ -34,10 +35,10 @@ it('a row that fails only for its condition has a finding, which names --accept'
   const report = reportWith(true);
   expect(findingsOf(report)).toEqual([
     expect.stringMatching(/^standby-and-dcs: /),
-    'switchover: Passed only if every node has a device. [watchdog]',
-    expect.stringMatching(/^--fail-conditional .* --accept watchdog$/),
+    'Only if every node has a device. [watchdog]',
+    expect.stringMatching(/ --accept watchdog$/),
   ]);
-  expect(pageOf(report)).toMatch(/id="findings".*switchover: Passed only.*--accept watchdog/s);
+  expect(pageOf(report)).toMatch(/id="findings".*Only if every.*--accept watchdog/s);
 });
 
 it('a condition that fails nothing has no finding', () => {
@@ -47,7 +48,7 @@ it('a condition that fails nothing has no finding', () => {
 });
 
 it('the report names --accept for a warning or a condition that fails the check but no row', () => {
-  const warnings = [{ id: 'logged-error', text: 'It logs an error.' }];
+  const warnings = [warning('logged-error', 'It logs an error.')];
   const more = { failsConditional: true, readings: [DEVICE], warnings };
   expect(findingsOf(reportOf([trialOf('dcs-cut', STEADY)], more))).toEqual([
     'Only if every node has a device. [watchdog]',
@@ -88,14 +89,14 @@ it.each([
   ['partition', false, 256, '128', []],
   ['standby-loss', true, 256, '128', []],
 ])(
-  'the rejoin in %s (reset: %s), after %i MB of WAL with wal_keep_size %s, has the conditions %j',
+  'the rejoin in %s (reset: %s), after %i MB of WAL with wal_keep_size %s, has the faults %j',
   (name, isReset, mb, size, ids) => {
     const { checks } = trialOf(name, FAILOVER, {
       ...(isReset && { record: withReset() }),
       demands: { ...DEMANDS, walBytes: mb * 2 ** 20 },
       settings: { ...SETTINGS, wal_keep_size: size },
     });
-    expect(checks[3]).toMatchObject({ text: 'replicas-rejoin', conditionIds: ids });
+    expect(idsOn(checks[3])).toEqual(ids);
   },
 );
 

@@ -10,10 +10,11 @@ import {
   portOfMember,
   textOf,
 } from '../../sandbox/layout.ts';
+import { fails, onlyIf } from '../classes.ts';
 import { dcsKeyOf, etcdHostsOf, etcdOf } from '../files/access.ts';
 import { type Addresses, ownHostsOf } from '../files/addresses.ts';
 import type { ClusterFiles, NodeFile } from '../files/cluster-files.ts';
-import { EVERYTHING, FOLLOWING, MACHINE_LOSS, onlyIf } from '../files/reading.ts';
+import { EVERYTHING, FOLLOWING, MACHINE_LOSS } from '../files/reading.ts';
 import type { StandIns } from './stand-ins.ts';
 
 const MEMBERS_MAX = 7;
@@ -68,6 +69,7 @@ export function addEtcdStandIns(
   { nodes }: ClusterFiles,
   { etcd, machines, hosts }: Pick<Layout, 'etcd' | 'machines' | 'hosts'>,
   standIns: StandIns,
+  isUsersProgram: boolean,
 ): void {
   const add = (reason: string, ...condition: Parameters<typeof onlyIf>): void =>
     standIns.add('etcd', reason, onlyIf(...condition));
@@ -86,15 +88,18 @@ export function addEtcdStandIns(
     return members.length === 0 && (isSpared || (list.length > 0 ? list.length < 3 : needsHosts));
   });
   if (isGuessed) {
-    const text =
-      "etcd stays reachable, with a quorum, when a node's machine fails (list all members)";
+    const text = "etcd stays reachable, with a quorum, when a node's machine fails";
     add('it outlives the nodes', 'etcd-hosts', MACHINE_LOSS, text);
   }
   for (const { settings } of machines.filter(
     (one) => 2 * one.members.length >= etcd.members.length,
   )) {
-    const text = `the machine that fails is not ${settings['name']}, without which etcd has no quorum`;
-    add('each failure hits only some members', 'etcd-on-nodes', MACHINE_LOSS, text);
+    const text = `etcd has no quorum without the machine of ${settings['name']}.`;
+    standIns.add(
+      'etcd',
+      'each failure hits only some members',
+      fails('etcd-on-nodes', MACHINE_LOSS, text),
+    );
   }
   const [first = [], ...others] = lists.filter(({ length }) => length > 1);
   if (others.some((list) => !list.some((host) => first.includes(host)))) {
@@ -102,11 +107,10 @@ export function addEtcdStandIns(
   }
   if (etcd.hasV2) {
     const text = 'your etcd serves the v2 API, which needs --enable-v2 and is gone since etcd 3.6';
-    add('the v2 API, without users', 'etcd-v2', FOLLOWING, text);
+    add('the v2 API, without users', isUsersProgram ? 'enable-v2' : 'etcd-v2', FOLLOWING, text);
   }
   if (etcd.isLenient) {
-    const text =
-      'this Patroni can log in at your etcd, as it cannot at etcd 3.7 (use --etcd or --patroni)';
+    const text = 'this Patroni can log in at your etcd, as it cannot at etcd 3.7';
     add('without users', 'etcd-version', FOLLOWING, text);
   }
   standIns.add('etcd', 'new members, which allow Patroni everything', 'etcd-credentials');

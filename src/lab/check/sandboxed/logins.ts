@@ -14,17 +14,10 @@ import { isOn } from '../../config/features.ts';
 import type { Blueprint } from '../../sandbox/build.ts';
 import { type NodeMachine, textOf } from '../../sandbox/layout.ts';
 import { LOGINS_FILE } from '../../sandbox/node-files.ts';
+import { fails, type Reading } from '../classes.ts';
 import { hostsOf } from '../files/access.ts';
 import { canBePromoted, DCS, rewindRoleOf } from '../files/cluster-files.ts';
-import {
-  FAILSAFE,
-  FOLLOWING,
-  fails,
-  onlyIf,
-  REST_CALLS,
-  REWIND,
-  type Reading,
-} from '../files/reading.ts';
+import { FOLLOWING, REWIND, restCallsTo } from '../files/reading.ts';
 import { excusesFor } from '../trials/evidence.ts';
 
 /** The timeout for a login. It allows for Patroni restarting a standby to copy a logical slot. */
@@ -96,8 +89,8 @@ async function tryLogin(lab: Lab, [client, server]: Pair, use: 'replication' | '
  */
 async function tryRest(lab: Lab, [{ node, settings }, server]: Pair, python: string) {
   const isFailsafe = isOn(valueAt(settings, `${DCS}.failsafe_mode`));
-  const isCandidate = canBePromoted(server.settings);
-  if (!canBePromoted(settings) || !(isCandidate || isFailsafe)) return [];
+  const affects = restCallsTo(server.settings, isFailsafe);
+  if (!canBePromoted(settings) || Object.keys(affects).length === 0) return [];
   // Before 3.1.0, Patroni used the `restapi` certificate as a client if `ctl` had none.
   const fallback = isOlder(lab.versions.patroni, '3.1.0') && mappingAt(settings, 'restapi');
   const { certfile, keyfile } = { ...fallback, ...mappingAt(settings, 'ctl') };
@@ -119,12 +112,7 @@ async function tryRest(lab: Lab, [{ node, settings }, server]: Pair, python: str
   });
   if (reason === null) return [];
   const text = `${nameOf(lab, node)} cannot call the REST API of ${nameOf(lab, server.node)}`;
-  const { failover, switchover } = REST_CALLS;
-  const affects = { ...(isCandidate && { switchover }), ...(isFailsafe && FAILSAFE) };
-  return [
-    fails('restapi-address', affects, `${text}: ${reason}`),
-    onlyIf('restapi-address', { failover }, `the best standby is promoted, although ${text}`),
-  ];
+  return [fails('restapi-address', affects, `${text}: ${reason}`)];
 }
 
 /**

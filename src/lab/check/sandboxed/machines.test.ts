@@ -5,7 +5,7 @@ import { valueAt } from '../../config/directory.ts';
 import type { Settings } from '../../config/options.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import { ClusterFiles } from '../files/cluster-files.ts';
-import { readingsOf } from '../files/reading.ts';
+import { REPLICATOR, readingsOf } from '../files/reading.ts';
 import { NO_SUPPLEMENTS } from '../files/supplements.ts';
 import { layoutOf } from './machines.ts';
 
@@ -57,7 +57,7 @@ it.each<Settings>([
   expect(readings).toEqual([]);
 });
 
-it('the sandbox accepts a file with placeholders once --env has the variables that its error names', () => {
+it('the sandbox supplies values for placeholders, until --env has the variables that its finding names', () => {
   const values = {
     PATRONI_NAME: ['name', 'db-a'],
     PATRONI_POSTGRESQL_CONNECT_ADDRESS: ['postgresql.connect_address', `${A}:5432`],
@@ -67,12 +67,31 @@ it('the sandbox accepts a file with placeholders once --env has the variables th
   };
   const entries = Object.entries(values);
   const { sources } = single(Object.fromEntries(entries.map(([, [path]]) => [path, '$VALUE'])));
-  const addressesWith = (variables: Record<string, string>) => () =>
-    addressesOf(new ClusterFiles(sources, { ...NO_SUPPLEMENTS, variables: [variables] }), 2);
-  const names = Object.keys(values).join(', ');
-  expect(addressesWith({ VALUE: 'db-a' })).toThrow(`set ${names} in a file for --env`);
-  const given = Object.fromEntries(entries.map(([name, [, value = '']]) => [name, value]));
-  expect(addressesWith(given)()).toContain(A);
+  const layoutWith = (variables: Record<string, string>) =>
+    layoutOf(new ClusterFiles(sources, { ...NO_SUPPLEMENTS, variables: [variables] }), {
+      nodes: 2,
+    });
+  const open = layoutWith({ VALUE: 'db-a' });
+  expect(JSON.stringify(open.machines.map(({ settings }) => settings))).not.toContain('$VALUE');
+  expect(open.readings.filter(({ status }) => status === 'failed')).toEqual([]);
+  const finding = open.readings.find(({ id }) => id === 'placeholder');
+  expect(finding?.status).toBe('unknown');
+  expect(finding?.text.match(/PATRONI_\w+/g)?.sort()).toEqual(Object.keys(values).sort());
+  const given = layoutWith(
+    Object.fromEntries(entries.map(([name, [, value = '']]) => [name, value])),
+  );
+  expect(given.machines[0]?.addresses[0]).toBe(A);
+  expect(given.readings.map(({ id }) => id)).not.toContain('placeholder');
+});
+
+it.each([
+  ['host replication copier all md5', 'copier'],
+  ['host all,replication all all md5', 'replicator'],
+])('the sandbox supplies a missing replication user whom "%s" admits', (rule, username) => {
+  const cluster = single({ 'postgresql.authentication.replication': null, [HBA]: [rule] });
+  const { machines } = layoutOf(cluster, { nodes: 2 });
+  expect(valueAt(machines[1]?.settings, REPLICATOR)).toBe(username);
+  expect(idsOf(cluster)).toContain('no-user');
 });
 
 it.each<[Settings, string[]]>([
@@ -116,8 +135,6 @@ it("the sandbox puts etcd members on the Patroni nodes' machines only if the fil
 
 it.each<[Settings, string]>([
   [{ 'postgresql.connect_address': '[2001:db8::1]:5432' }, 'IPv6'],
-  [{ name: '{{ inventory_hostname }}' }, 'set PATRONI_NAME'],
-  [{ 'postgresql.authentication.replication': null }, 'no replication user'],
   [{ [HBA]: only('db2.example') }, '--hosts'],
   [{ 'restapi.allowlist': ['db2.example'] }, '--hosts'],
   [{ [HBA]: ['host all,replication all all ldap', ...only('all')] }, 'ldap'],
@@ -182,7 +199,7 @@ it.each<[Settings, string[]]>([
     },
     [],
   ],
-  [{ 'restapi.allowlist': [A] }, ['restapi-allowlist']],
+  [{ 'restapi.allowlist': [A] }, ['restapi-patronictl']],
   [{ 'restapi.allowlist': [A, B] }, []],
   [{ 'postgresql.database': 'shop' }, ['postgresql.database']],
   [{ 'postgresql.parameters.hba_file': '/hba' }, ['pg_hba-unknown']],
@@ -238,7 +255,7 @@ it.each(['restapi', 'postgresql'])(
     };
     const address = valueAt(soundFile('db-b', B), path);
     const variable = `PATRONI_${section.toUpperCase()}_CONNECT_ADDRESS`;
-    expect(outcomeWith()).toEqual([address, 'conditional no-address']);
+    expect(outcomeWith()).toEqual([address, 'unknown no-address']);
     expect(outcomeWith({})).toEqual([undefined, `failed ${section}-address`]);
     expect(outcomeWith({}, { [variable]: String(address) })).toEqual([address]);
   },

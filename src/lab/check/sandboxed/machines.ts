@@ -14,29 +14,16 @@ import {
   type Service,
 } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import {
-  dcsKeyOf,
-  etcdHostsOf,
-  etcdOf,
-  hostsOf,
-  isLoopback,
-  isWildcard,
-  portOf,
-} from '../files/access.ts';
+import { onlyIf } from '../classes.ts';
+import { etcdHostsOf, hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
 import { Addresses, ownHostsOf } from '../files/addresses.ts';
 import { type ClusterFiles, hbaOf, type NodeFile } from '../files/cluster-files.ts';
-import { FAILSAFE, FOLLOWING, onlyIf } from '../files/reading.ts';
-import { isPlaceholder, variableOf } from '../files/supplements.ts';
+import { FAILSAFE, FOLLOWING } from '../files/reading.ts';
 import { addEtcdStandIns, placeEtcd } from './etcd-layout.ts';
 import { type AddressedNodeFile, settingsFor } from './node-settings.ts';
 import { StandIns } from './stand-ins.ts';
 
 const ADDRESS_PATHS = SERVICES.flatMap((one) => [`${one}.listen`, `${one}.connect_address`]);
-const USER_PATHS = ['superuser', 'replication', 'rewind'].map(
-  (role) => `postgresql.authentication.${role}.username`,
-);
-/** The keys that give etcd's addresses. Patroni uses the first that is set. */
-const ETCD_KEYS = ['proxy', 'url', 'hosts', 'host'];
 
 /**
  * Plans the sandbox's machines, or throws `NoSandbox`. The number of etcd members is derived from
@@ -45,7 +32,7 @@ const ETCD_KEYS = ['proxy', 'url', 'hosts', 'host'];
 export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = false, host?: Host) {
   const { nodes = 3, members, allowCommands = false } = options;
   const standIns = new StandIns(cluster, allowCommands);
-  for (const file of cluster.nodes) checkComplete(file);
+  for (const file of cluster.nodes) checkRunnable(file);
   const addresses = new Addresses(cluster);
   const given = cluster.nodes.map((file) => place(file, addresses));
   const hasChosenAddresses = addresses.hasChosen || !cluster.isPerNode;
@@ -79,12 +66,9 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const shared = used.find((address, i) => used.indexOf(address) < i);
   if (shared !== undefined) throw new NoSandbox('two nodes have the same host');
   const chosen = all.map(({ address }) => address).join(', ');
-  const hint = cluster.isPerNode
-    ? 'give their addresses with --hosts'
-    : 'give a file for each node';
-  const text = `your access rules treat the real nodes as they treat ${chosen} (${hint})`;
+  const text = `your access rules treat the real nodes as they treat ${chosen}`;
   const isByAddress = standIns.found.some(({ id }) =>
-    /^(pg_hba-(repl|pg_rew)|restapi-allow)/.test(id),
+    /^(pg_hba-(repl|pg_rew|unclear)|restapi-(allow|unclear))/.test(id),
   );
   const condition = isByAddress ? onlyIf('addresses', { ...FOLLOWING, ...FAILSAFE }, text) : null;
   if (hasChosenAddresses) standIns.add('addresses', chosen, condition);
@@ -101,27 +85,13 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const isOld = host !== undefined && !options.etcd && needsOlderEtcd(host.versions.patroni);
   const isLenient = isOld && etcd.passwords.size > 0;
   const layout = { machines, hosts: addresses.hosts, etcd: { ...etcd, isLenient } };
-  addEtcdStandIns(cluster, layout, standIns);
+  addEtcdStandIns(cluster, layout, standIns, Boolean(options.etcd));
   return { ...layout, ...standIns.lists };
 }
 
-/** Throws `NoSandbox` if the lab would have to invent a value, and so risk a false failure. */
-function checkComplete(file: NodeFile): void {
+/** Throws `NoSandbox` if the sandbox cannot run the node's rules or addresses. */
+function checkRunnable(file: NodeFile): void {
   const { settings } = file;
-  const giveIt = (paths: readonly string[]): string =>
-    `set ${paths.map(variableOf).join(', ')} in a file for --env`;
-  const etcd = `${dcsKeyOf(settings)}.${ETCD_KEYS.find((key) => key in etcdOf(settings))}`;
-  const open = ['name', ...ADDRESS_PATHS, ...USER_PATHS, etcd].filter((path) =>
-    [valueAt(settings, path)].flat().some(isPlaceholder),
-  );
-  if (open.length > 0) {
-    const problem = `Patroni does not expand the placeholder in ${open.join(', ')}`;
-    throw new NoSandbox(`${problem}: check the expanded file, or ${giveIt(open)}`);
-  }
-  const replicator = 'postgresql.authentication.replication.username';
-  if (hbaOf(file) && !valueAt(settings, replicator)) {
-    throw new NoSandbox(`the files name no replication user: ${giveIt([replicator])}`);
-  }
   if (hbaOf(file)?.some((rule) => /^\s*include|^[^#=]*[\s,]@/.test(String(rule)))) {
     throw new NoSandbox('pg_hba includes other files: give all rules in one with --pg-hba');
   }

@@ -10,7 +10,7 @@ import { type Blueprint, buildSandbox } from '../../sandbox/build.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import { Breach } from '../../sandbox/verify.ts';
 import { Session } from '../../session.ts';
-import type { Reading } from '../files/reading.ts';
+import type { Reading } from '../classes.ts';
 import { failuresOf } from '../trials/failures.ts';
 import type { Demands } from '../trials/findings.ts';
 import { type Outcome, runTrial } from '../trials/trial.ts';

@@ -10,7 +10,7 @@ import type { Blueprint } from '../../sandbox/build.ts';
 import { NoSandbox } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
 import { type Surroundings, withDirectory } from '../../scenario/temporary.ts';
-import type { Reading } from '../files/reading.ts';
+import type { Reading } from '../classes.ts';
 import type { TrialRunner } from '../trials/trial.ts';
 import { NotFormed } from './formation.ts';
 import { type Reply, type Request, type Response, WORKER_WORD } from './sandbox-worker.ts';

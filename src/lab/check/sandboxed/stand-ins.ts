@@ -5,15 +5,16 @@
 
 import type { Excuse } from '../../cluster/lab.ts';
 import { type ConfigChange, unnamedDifferences } from '../../config/differences.ts';
+import { onlyIf, type Reading } from '../classes.ts';
 import type { ClusterFiles } from '../files/cluster-files.ts';
-import { CATCH_UP, EVERYTHING, onlyIf, type Reading, readingsOf } from '../files/reading.ts';
+import { CATCH_UP, EVERYTHING, readingsOf } from '../files/reading.ts';
 
 /**
  * Matches the IDs of static findings about settings that a sandbox tests by running them. These
  * findings are dropped in favour of the test's result.
  */
 const RUN =
-  /^(scope|postgresql-address|pg_hba-.*|(no-)?password|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
+  /^(scope|postgresql-address|pg_hba-.*|(no-)?password.*|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
 
 /**
  * The failures that a stand-in can itself cause, keyed by its path or condition ID. Each entry has
@@ -41,6 +42,8 @@ const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>>
   'included-file': [/server does not support SSL/],
   machine: [/must be loaded via|initdb: error: .*(locale|encoding)/],
   'login-tls': [/certificate (authentication|validation|verify) failed/],
+  'no-user': [/no pg_hba.conf entry/],
+  placeholder: [/no pg_hba.conf entry|password authentication failed/],
   'no-password': [/password authentication failed/],
 };
 
@@ -64,6 +67,9 @@ export class StandIns {
       // every node.
       const isOfLeader = one.status === 'failed' && /^(restapi-|postgresql-address)/.test(one.id);
       if (!RUN.test(one.id) || (isOfLeader && cluster.isPerNode)) this.#readings.set(one.text, one);
+    }
+    for (const path of cluster.nodes.flatMap(({ placeholders }) => placeholders)) {
+      this.add(path, 'it has a placeholder', 'placeholder', 'replaced');
     }
   }
 

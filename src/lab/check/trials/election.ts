@@ -5,7 +5,7 @@
 
 import { isQuorum, type Names } from '../../config/sites.ts';
 import type { Effective } from '../../observe/settings.ts';
-import { onlyIf, type Reading } from '../files/reading.ts';
+import { fails, type Reading } from '../classes.ts';
 import type { Failure } from './failures.ts';
 
 /** With etcd's defaults, an election takes up to 2 s, and a lease renewal can take 1 s more. */
@@ -14,10 +14,10 @@ const RENEWAL_SECONDS = 3;
 const MEMBER_SECONDS_MIN = 1;
 
 /**
- * Returns a condition if the primary must outlast `failure`, and Patroni may give up before etcd
+ * Returns a fault if the primary must outlast `failure`, and Patroni may give up before etcd
  * has a new leader. `gone` names the nodes and members that the failure has killed or cut off.
  */
-export function electionConditions(
+export function electionFaults(
   failure: Pick<Failure, 'course' | 'mayStop'>,
   gone: readonly string[],
   { nodes, members }: Names,
@@ -35,7 +35,7 @@ export function electionConditions(
   if (quorum === undefined || quorum.length * memberSeconds >= RENEWAL_SECONDS) return [];
   const needed = Math.ceil((RENEWAL_SECONDS * members.length) / quorum.length);
   const text =
-    `the failure spares etcd's leader: with retry_timeout ${settings.retry_timeout}, the primary ` +
-    `can step down during an election (set at least ${needed})`;
-  return [onlyIf('etcd-election', { any: ['writes-resume', 'max-downtime'] }, text)];
+    `With retry_timeout ${settings.retry_timeout}, the primary can step down while etcd elects ` +
+    `a new leader. Set at least ${needed}.`;
+  return [fails('etcd-election', { any: ['writes-resume', 'max-downtime'] }, text)];
 }

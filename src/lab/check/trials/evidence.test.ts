@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest';
 import type { Lab } from '../../cluster/lab.ts';
+import { patronictl } from '../../cluster/nodes.ts';
 import { startIfDown, stopProgram } from '../../cluster/programs.ts';
 import { recurringErrors, renewsLeaderKey, watchEvidence } from './evidence.ts';
 import { preferLocalStandbys } from './standbys.ts';
@@ -25,10 +26,12 @@ vi.mock('../../cluster/nodes.ts', async (original) => ({
   ...(await original<object>()),
   leaderOf: () => 'pg1',
   untilModesApply() {},
+  patronictl: vi.fn(),
   timingOf: () => ({ loopMs: 1000 }),
 }));
 vi.mock('../../config/directory.ts', async (original) => ({
   ...(await original<object>()),
+  appliedConfigOf: () => ({ member_slots_ttl: '90s', slots: { kept: null } }),
   loginOf: (lab: Lab) => lab.probes,
   nodeNamed: (_lab: Lab, name: string) => name,
 }));
@@ -99,6 +102,13 @@ it.each([
   expect(line).toContain(missingWal());
 });
 
+const labThatAnswers = (query: (node: string, text: string) => unknown, patroni = '4.1.5'): Lab =>
+  Object.assign(labWith([]), {
+    probes: { query },
+    timeline: { action() {} },
+    versions: { patroni },
+  });
+
 // `c` is a checkpoint, `w` a wait for slots, and `s` a switch of segments. The first switch only
 // ends the current one.
 it.each([
@@ -113,9 +123,41 @@ it.each([
     done += 's';
     return [{ lsn: '0/1', size: 500 * MB }];
   };
-  const lab = Object.assign(labWith([]), { probes: { query }, timeline: { action() {} } });
-  await write(lab, walBytesOf('1GB'));
+  expect(await write(labThatAnswers(query), walBytesOf('1GB'))).toBe(true);
   expect(done).toBe(expected);
+});
+
+it.each([
+  ['4.1.5', true, ['1', '90s']],
+  ['4.1.5', false, ['1', '90s']],
+  ['3.0.2', false, []],
+])(
+  'with Patroni %s, an absent node loses its slot (%s) through member_slots_ttl %j',
+  async (version, expires, values) => {
+    const edits = vi.mocked(patronictl).mockClear().mock.calls;
+    const query = async (_node: string, text: string) => {
+      if (!text.includes('pg_replication_slots')) return [];
+      expect(text).toContain("<> all('{kept}')");
+      return expires && edits.length > 0 ? [] : [{}];
+    };
+    expect(await writeWalDuring(labThatAnswers(query, version), MB)).toBe(expires);
+    expect(edits.map((words) => `${words.at(-1)}`.replace('--set=member_slots_ttl=', ''))).toEqual(
+      values,
+    );
+  },
+);
+
+it.each([
+  ['cp: cannot create regular file', 'failed'],
+  ['ssh: Could not resolve hostname backup', 'unknown'],
+])('an archive that fails with "%s" is %s', async (line, status) => {
+  const excuses = [{ symptom: /Could not resolve/, text: 'the lab has no network' }];
+  const lab = Object.assign(
+    labThatAnswers(async () => [{}]),
+    { sandbox: { excuses } },
+  );
+  fake.logs['pg1']?.push(line);
+  expect(await recurringErrors(lab)).toMatchObject([{ id: 'archive-error', status }]);
 });
 
 it.each([

@@ -4,12 +4,8 @@ import { type Excuse, type Lab, poll, quiet, sleep } from '../../cluster/lab.ts'
 import { errorsIn, followLog } from '../../cluster/logs.ts';
 import { leaderOf, timingOf } from '../../cluster/nodes.ts';
 import { withoutSecrets } from '../../config/commands.ts';
-
-/** A finding that changes no result by itself. `--accept` takes its ID. */
-export interface Warning {
-  readonly id: string;
-  readonly text: string;
-}
+import type { Caveat } from '../../scenario/result.ts';
+import { warning } from '../classes.ts';
 
 export interface Evidence {
   /** The nodes whose data Patroni deleted, each with the error of pg_rewind if there was one. */
@@ -73,8 +69,8 @@ export async function renewsLeaderKey(lab: Lab, ms: number): Promise<boolean> {
   return (await poll(lab, quiet, 'the leader key', obstacle, ms)) === null;
 }
 
-/** Warns of errors that a healthy cluster logs in three consecutive Patroni cycles. */
-export async function recurringErrors(lab: Lab): Promise<Warning[]> {
+/** Finds a failing archive, and errors that a healthy cluster logs in three consecutive cycles. */
+export async function recurringErrors(lab: Lab): Promise<Caveat[]> {
   const during = async () => {
     const logs = lab.nodes.map((node) => followLog(lab, node));
     await sleep(lab, timingOf(lab).loopMs + MARGIN_MS);
@@ -86,16 +82,21 @@ export async function recurringErrors(lab: Lab): Promise<Warning[]> {
     errors = errors.filter(({ kind }) => again.some((one) => one.kind === kind));
   }
   const quoted = errors.slice(0, 3).map(({ text }) => `"${withoutSecrets(text)}"`);
-  const warnings = [];
+  const warnings: Caveat[] = [];
+  const add = (id: 'logged-error' | 'archive-error', text: string, lines: string[]): void => {
+    const [excuse] = excusesFor(lab, lines);
+    const doubt = excuse && warning('confined-error', `${text}, but ${excuse.text}.`, id);
+    warnings.push(doubt ?? warning(id, `${text}.`));
+  };
   if (quoted.length > 0) {
-    const text = `The healthy cluster keeps logging ${quoted.join(' and ')}.`;
-    warnings.push({ id: 'logged-error', text });
+    const text = `The healthy cluster keeps logging ${quoted.join(' and ')}`;
+    add('logged-error', text, quoted);
   }
   // Ask pg_stat_archiver: the log may be silent, as the archiver waits a minute between attempts.
   const failing = `select from pg_stat_archiver where last_failed_time > coalesce(last_archived_time, '-infinity')`;
   if ((await lab.probes.query(leaderOf(lab), failing)).length > 0) {
-    const text = 'archive_command keeps failing, so WAL is not archived.';
-    warnings.push({ id: 'archive-error', text });
+    const text = 'archive_command keeps failing, so WAL is not archived';
+    add('archive-error', text, followLog(lab, leaderOf(lab), 0)());
   }
   return warnings;
 }

@@ -4,6 +4,7 @@ import {
   DEMANDS,
   FAILOVER,
   finalOf,
+  idsOn,
   recordOf,
   SETTINGS,
   SPLIT,
@@ -16,6 +17,7 @@ import { UserConfig } from '../../config/user-config.ts';
 import { worstOrder } from '../../observe/libpq.ts';
 import { verdictOf } from '../../observe/verdict.ts';
 import { labelOf } from '../../scenario/result.ts';
+import { type Decisions, fails, onlyIf } from '../classes.ts';
 import { pageOf } from '../report/page.ts';
 import { tablesOf, textOf } from '../report/report.ts';
 import { layoutOf } from '../sandboxed/machines.ts';
@@ -52,32 +54,48 @@ it('an unobserved write or downtime is unknown, and writes that never resume exc
   ]).toEqual(['unknown', 'unknown', 'failed', 'passed']);
 });
 
-it("a pass is conditional if the lab's Patroni is too old for a setting", () => {
+it("a result is unknown if the lab's Patroni is too old for a setting", () => {
   const changes = ['needs Patroni 4.1', 'has no effect in a lab'].map(
     (reason) => ({ kind: 'ignored', path: 'a', reason }) as never,
   );
   const [check] = trialOf('node-crash', FAILOVER, { changes }).checks;
-  expect(check?.conditionIds).toEqual(['patroni-version']);
+  expect(idsOn(check)).toEqual(['patroni-version']);
+  expect(check?.status).toBe('unknown');
 });
 
-it('a defect in the files fails its check, even if accepted, and so does any condition that is not', () => {
-  const reading = (id: string, status: string, check: string) =>
-    ({ id, rule: id, text: id, status, affects: { any: [check] } }) as never;
+it.each<[Decisions, string, string]>([
+  [{}, 'passed failed unknown passed', 'FAIL'],
+  [{ accepted: ['scope'] }, 'passed passed unknown passed', 'UNKNOWN'],
+  [{ accepted: ['scope', 'citus'] }, 'passed passed passed passed', 'CONDITIONAL'],
+  [{ accepted: ['scope', 'citus', 'watchdog'] }, 'passed passed passed passed', 'PASS'],
+  [{ accepted: ['scope'], failsConditional: true }, 'passed passed unknown failed', 'FAIL'],
+])('with a finding of each class and %j, the results are %s', (decisions, statuses, label) => {
   const readings = [
-    reading('defect', 'failed', 'one-primary'),
-    reading('accepted', 'conditional', 'replicas-rejoin'),
-    reading('open', 'conditional', 'replicas-rejoin'),
+    fails('scope', { any: ['one-primary'] }, ''),
+    onlyIf('citus', { any: ['writes-resume'] }, ''),
+    onlyIf('watchdog', { any: ['replicas-rejoin'] }, ''),
   ];
-  const demands = {
-    ...DEMANDS,
-    readings,
-    failsConditional: true,
-    accepted: ['defect', 'accepted'],
-  };
-  expect(statusesOf(trialOf('node-crash', FAILOVER, { demands }))).toBe(
-    'passed failed passed failed',
-  );
+  const trial = trialOf('node-crash', FAILOVER, {
+    demands: { ...DEMANDS, readings, ...decisions },
+  });
+  expect([statusesOf(trial), labelOf(trial)]).toEqual([statuses, label]);
 });
+
+it.each([
+  [true, '128', 'unknown'],
+  [true, '512', 'passed'],
+  [false, '128', 'passed'],
+])(
+  'a rejoin with WAL that a slot kept (%s), and wal_keep_size %s, is %s',
+  (keptWal, size, status) => {
+    const { checks } = trialOf('standby-loss', STEADY, {
+      keptWal,
+      demands: { ...DEMANDS, walBytes: 256 * 2 ** 20 },
+      settings: { ...SETTINGS, wal_keep_size: size },
+    });
+    expect(checks[3]?.status).toBe(status);
+  },
+);
 
 it('the check reports an error if a Patroni hang causes no failover', () => {
   expect(trialOf('patroni-hang', STEADY).status).toBe('error');
@@ -107,7 +125,7 @@ it.each([
 ])(
   'the rejoin result carries a caveat only if the scenario skipped writing extra WAL (skipped: %s)',
   (skippedWal, ids) => {
-    expect(trialOf('standby-loss', STEADY, { skippedWal }).checks[3]?.conditionIds).toEqual(ids);
+    expect(idsOn(trialOf('standby-loss', STEADY, { skippedWal }).checks[3])).toEqual(ids);
   },
 );
 
@@ -254,7 +272,7 @@ it.each(['standby-then-primary', 'standby-and-dcs'])(
 
 it.each([
   ['partition', 9, 'FAIL'],
-  ['partition', 15, 'CONDITIONAL'],
+  ['partition', 15, 'UNKNOWN'],
   ['partition', 25, 'PASS'],
   ['node-crash', 25, 'FAIL'],
   ['node-crash', 30, 'PASS'],
@@ -282,7 +300,6 @@ it('the report warns that a client that cancels commits loses rows even with the
     prices: [],
     parts: [],
     command: null,
-    files: [],
     unsafeBefore: [],
     newDefects: [],
   };
@@ -296,15 +313,16 @@ it('the report warns that a client that cancels commits loses rows even with the
   ]);
 });
 
-it('with failsConditional, a node rebuilt from scratch fails the check unless the user accepts "rebuild"', () => {
+it('a node rebuilt from scratch fails the check unless the user accepts "rebuild"', () => {
   const evidence = { rebuilt: [{ node: 'pg1', cause: 'no WAL' }], notStarted: [] };
   const trialWith = (...accepted: string[]) =>
     trialOf('partition', FAILOVER, {
       evidence,
-      demands: { ...DEMANDS, failsConditional: true, accepted },
+      demands: { ...DEMANDS, accepted },
     });
   expect(trialWith('timing').checks[3]).toMatchObject({
-    ...{ status: 'failed', conditionIds: ['rebuild'] },
+    status: 'failed',
+    caveats: [{ id: 'rebuild' }],
     observed: expect.stringMatching(/deleted the data directory of pg1.*no WAL/),
   });
   expect(labelOf(trialWith('rebuild'))).toBe('PASS');

@@ -15,22 +15,20 @@ import {
 } from '../../observe/verdict.ts';
 import { EXPECTATIONS, type Finding } from '../../scenario/expectations.ts';
 import { notesOn } from '../../scenario/notes.ts';
-import type { Check } from '../../scenario/result.ts';
-import { bearsOn, type Reading } from '../files/reading.ts';
+import type { Caveat, Check } from '../../scenario/result.ts';
+import { type Decisions, effectOf, fails, onlyIf, openOf, type Reading } from '../classes.ts';
+import { bearsOn } from '../files/reading.ts';
 import { type Evidence, SOCKET_ERROR } from './evidence.ts';
 import type { Failure } from './failures.ts';
 import { MB } from './wal.ts';
 
 /** The requirements that a run must meet besides surviving its failure, from flags and files. */
-export interface Demands {
+export interface Demands extends Decisions {
   readonly readings: readonly Reading[];
   /** The names of the logical slots. */
   readonly slots: readonly string[];
   readonly walBytes: number;
   readonly maxDowntimeMs: number | null;
-  readonly failsConditional: boolean;
-  /** The IDs of the conditions that the user has accepted. */
-  readonly accepted?: readonly string[];
   /** Before the failure, look for errors that the healthy cluster keeps logging. */
   readonly watchesHealthy?: boolean;
 }
@@ -52,6 +50,8 @@ export interface Observation {
   readonly hasPrimary?: boolean;
   /** Whether the lab could not write its extra WAL during the failure, for lack of a primary. */
   readonly skippedWal?: boolean;
+  /** Whether a slot kept the extra WAL, although the lab waited for its release. */
+  readonly keptWal?: boolean;
   /** A message if the machine was too busy for the run's timings to be trusted, or else null. */
   readonly strain: string | null;
   /** A node's error about WAL that no longer exists. */
@@ -63,7 +63,7 @@ export interface Observation {
   readonly lacksDcs?: boolean | undefined;
 }
 
-type Conditional = Finding & Pick<Check, 'conditions' | 'conditionIds'>;
+type Conditional = Finding & Pick<Check, 'caveats'>;
 
 const WITHOUT_DCS: Finding = {
   status: 'failed',
@@ -147,35 +147,33 @@ export function checksOf(observation: Observation): Check[] {
   ];
 }
 
-/**
- * Applies the static findings in the user's files to a check. A defect fails the check. A setting
- * that could not be verified turns a pass into a conditional pass ("only if ...").
- */
+/** Formats a finding on a result, with the ID for `--accept`. */
+export const sentenceOf = ({ id, status, text }: Caveat): string =>
+  `${status === 'failed' ? text : `Only if ${text}.`} [${id}]`;
+
+/** Applies the findings in the user's files, and the check's own caveats, to its status. */
 function withReadings(check: Check, { failure, demands, changes, record }: Observation): Check {
   // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
   const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
   const actual = hasFailedOver ? ({ ...failure, course: 'failover' } as const) : failure;
   const own = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
-  const defects = own.filter(({ status }) => status === 'failed').map(({ text }) => text);
-  // Conditions are attached only to a check that passes.
-  const isOpen = check.status === 'passed' && defects.length === 0;
   const tooNew = changes
     .filter(({ kind, reason }) => kind === 'ignored' && reason.includes('needs Patroni'))
-    .map(({ path, reason }) => `your Patroni also ignores ${path}: ${reason} (use --patroni)`);
-  const open = [
-    ...(check.conditions ?? []).map((text, i) => ({ id: check.conditionIds?.[i] ?? '', text })),
-    ...own.filter(({ status }) => status === 'conditional'),
-    ...tooNew.map((text) => ({ id: 'patroni-version', text })),
-  ].filter(({ id }) => isOpen && !demands.accepted?.includes(id));
-  const conditions = open.map(({ text }) => text);
-  const result = { ...check, conditions, conditionIds: open.map(({ id }) => id), defects };
-  const unmet = demands.failsConditional ? conditions.map((text) => `Only if ${text}.`) : [];
-  if (defects.length + unmet.length === 0) return result;
-  const observed = [...defects, ...unmet, `In the lab: ${check.observed}`].join(' ');
+    .map(({ path, reason }) =>
+      onlyIf('patroni-version', {}, `your Patroni also ignores ${path}: ${reason}`),
+    );
+  const open = openOf([...(check.caveats ?? []), ...own, ...tooNew], demands);
+  const faults = open.filter(({ status }) => status === 'failed');
+  // Conditions are attached only to a check that passes.
+  const unmet = check.status === 'passed' && faults.length === 0 ? open : [];
+  const caveats = [...faults, ...unmet].map(({ id, status, text }) => ({ id, status, text }));
+  const result = { ...check, conditions: unmet.map(({ text }) => text), caveats };
+  const decisive = caveats.filter((one) => effectOf(one, demands) !== 'passed');
+  if (decisive.length === 0) return result;
   return {
     ...result,
-    status: 'failed',
-    observed,
+    status: decisive.some((one) => effectOf(one, demands) === 'failed') ? 'failed' : 'unknown',
+    observed: [...decisive.map(sentenceOf), `In the lab: ${check.observed}`].join(' '),
     labStatus: check.status,
     labObserved: check.observed,
   };
@@ -214,38 +212,50 @@ const withSetting = (error: string): string =>
     ? `${error}, because unix_socket_directories puts a socket into the data directory`
     : error;
 
+const keepsTooLittleWal = ({ demands, settings }: Observation): boolean =>
+  demands.walBytes > 0 && Number(settings.wal_keep_size) * MB <= demands.walBytes;
+
 /** Whether the old primary may have kept its WAL only because a reset prevented a checkpoint. */
-function mayHaveRacedReset({ failure, record, demands, settings }: Observation): boolean {
-  const keepsTooLittle =
-    demands.walBytes > 0 && Number(settings.wal_keep_size) * MB <= demands.walBytes;
-  return failure.course === 'failover' && keepsTooLittle && resetsIn(record).length > 0;
+function mayHaveRacedReset(observation: Observation): boolean {
+  const { failure, record } = observation;
+  return (
+    failure.course === 'failover' && keepsTooLittleWal(observation) && resetsIn(record).length > 0
+  );
+}
+
+function* caveatsOnRejoin(observation: Observation): Generator<Caveat> {
+  if (observation.evidence?.rebuilt.length) {
+    yield fails(
+      'rebuild',
+      {},
+      'A node rejoined only by deleting its data and copying the database.',
+    );
+  }
+  if (observation.skippedWal) {
+    const text = 'a node also rejoins after it has missed WAL: there was no primary to write it';
+    yield onlyIf('no-wal', {}, text);
+  }
+  if (observation.keptWal && keepsTooLittleWal(observation)) {
+    const text = 'a node also rejoins once the slots have released its WAL, as they never did here';
+    yield onlyIf('kept-wal', {}, text);
+  }
+  if (mayHaveRacedReset(observation)) {
+    const text =
+      "The old primary rejoined only because the watchdog's reset came before its shutdown " +
+      'checkpoint, which removes the WAL that pg_rewind needs. Raise wal_keep_size above --wal.';
+    yield fails('watchdog-race', {}, text);
+  }
 }
 
 function explainRejoin(finding: Finding, observation: Observation): Conditional {
   const { missingWal, demands, verdict, evidence } = observation;
-  if (finding.status === 'passed' && evidence?.rebuilt.length) {
-    const parts = evidence.rebuilt.map(
+  if (finding.status === 'passed') {
+    const rebuilds = (evidence?.rebuilt ?? []).map(
       ({ node, cause }) =>
         `Patroni deleted the data directory of ${node} and copied the whole database${cause ? `, after "${cause}"` : ''}`,
     );
-    const condition = 'you can afford that a node deletes its data and copies the whole database';
-    return {
-      ...finding,
-      observed: parts.map(withSetting).join('. '),
-      conditions: [condition],
-      conditionIds: ['rebuild'],
-    };
-  }
-  if (finding.status === 'passed' && observation.skippedWal) {
-    const condition =
-      'a node also rejoins after it has missed WAL: there was no primary to write it';
-    return { ...finding, conditions: [condition], conditionIds: ['no-wal'] };
-  }
-  if (finding.status === 'passed' && mayHaveRacedReset(observation)) {
-    const condition =
-      "the watchdog's reset comes before the old primary's shutdown checkpoint, which would " +
-      'remove the WAL that pg_rewind needs (raise wal_keep_size above --wal)';
-    return { ...finding, conditions: [condition], conditionIds: ['watchdog-race'] };
+    const observed = rebuilds.map(withSetting).join('. ') || finding.observed;
+    return { ...finding, observed, caveats: [...caveatsOnRejoin(observation)] };
   }
   if (finding.status !== 'failed') return finding;
   const nodes = [verdict.notRejoined].flat().join(' and ');
@@ -293,7 +303,7 @@ function writesResume(observation: Observation, verdict: Verdict): Finding {
 /**
  * Checks the downtime against `--max-downtime`. The downtime depends on when in Patroni's cycle the
  * failure hits, so another run could take longer. A crash of the primary therefore counts as at
- * least `ttl`, and a downtime near the budget passes only conditionally.
+ * least `ttl`, and a downtime near the budget proves nothing.
  */
 function withinBudget(observation: Observation): Conditional {
   const { verdict, resumes, settings, failure } = observation;
@@ -313,13 +323,8 @@ function withinBudget(observation: Observation): Conditional {
     };
   }
   const lucky = `the failure strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
-  const conditions = ms > 0 && ms + loopMs > budgetMs ? [lucky] : [];
-  return {
-    status: 'passed',
-    observed: `${downtime} is within ${budget}`,
-    conditions,
-    conditionIds: ['timing'],
-  };
+  const caveats = ms > 0 && ms + loopMs > budgetMs ? [onlyIf('timing', {}, lucky)] : [];
+  return { status: 'passed', observed: `${downtime} is within ${budget}`, caveats };
 }
 
 /** Checks that strict synchronous mode acknowledged no commit while there was no standby. */

@@ -6,7 +6,7 @@ import type { Blueprint } from '../../sandbox/build.ts';
 import { labelOf } from '../../scenario/result.ts';
 import type { Options } from '../../scenario/scenario.ts';
 import { type Surroundings, withLab } from '../../scenario/temporary.ts';
-import type { Reading } from '../files/reading.ts';
+import type { Reading } from '../classes.ts';
 import { NotFormed } from '../sandboxed/formation.ts';
 import { withSandbox } from '../sandboxed/sandboxed.ts';
 import type { Failure } from './failures.ts';
@@ -113,7 +113,7 @@ export class Runner {
     const logPrefix = `${base}.lab${++this.#labsStarted}.`;
     const logs = `${logPrefix}*.log`;
     const work = async (run: TrialRunner, refusals: readonly Reading[] = []): Promise<void> => {
-      for (const one of refusals) if (one.status === 'failed') onRefusal?.(one);
+      for (const one of refusals) onRefusal?.(one);
       this.#proven.add(options);
       while (job !== undefined) {
         const labsBefore = this.#labs.size;

@@ -4,6 +4,7 @@ import {
   END_MS,
   FAILOVER,
   finalOf,
+  idsOn,
   type Phase,
   recordOf,
   SETTINGS,
@@ -28,6 +29,8 @@ interface World {
   readonly notStarted?: readonly string[];
   readonly lacksDcs?: boolean;
   readonly rebuilt?: readonly { node: string }[];
+  /** When a slot does not release the extra WAL. */
+  readonly keepsWal?: 'before' | 'during';
   readonly missesChanges?: boolean;
   /** Whether each node's machine has an etcd member. */
   readonly isColocated?: boolean;
@@ -98,8 +101,14 @@ vi.mock('./strain.ts', () => ({
 vi.mock('./wal.ts', async (original) => ({
   ...(await original<object>()),
   watchMissingWal: () => () => undefined,
-  writeWalBefore: (_lab: unknown, bytes: number) => world.done.push(`${bytes} B before`),
-  writeWalDuring: (_lab: unknown, bytes: number) => world.done.push(`${bytes} B during`),
+  writeWalBefore(_lab: unknown, bytes: number) {
+    world.done.push(`${bytes} B before`);
+    return world.keepsWal !== 'before';
+  },
+  writeWalDuring(_lab: unknown, bytes: number) {
+    world.done.push(`${bytes} B during`);
+    return world.keepsWal !== 'during';
+  },
 }));
 
 const commits = (node: string, ...starts: number[]): Write[] =>
@@ -169,21 +178,24 @@ describe('a trial', () => {
     expect(world.done.join(', ')).toBe(done);
   });
 
-  it('passes only conditionally if the lab has spared an etcd member', async () => {
-    const given = { isColocated: true, settings: { retry_timeout: 3, failsafe_mode: false } };
-    const { checks, isConditional } = await run('standby-loss', STEADY, given);
-    expect(world.done.join(', ')).toBe('node-crash pg2, kill pg3, 7 B during, heal, start pg3');
-    expect(isConditional).toBe(true);
-    expect(checks.find(({ text }) => text === 'writes-resume')?.conditionIds).toEqual([
-      'etcd-election',
-      'etcd-spared',
-    ]);
-  });
+  it.each([
+    [5, 'passed', 'etcd-spared'],
+    [3, 'failed', 'etcd-election'],
+  ])(
+    'with etcd on the nodes and retry_timeout %i is %s, with %s',
+    async (retry_timeout, status, id) => {
+      const given = { isColocated: true, settings: { retry_timeout, failsafe_mode: false } };
+      const trial = await run('standby-loss', STEADY, given);
+      expect(world.done.join(', ')).toBe('node-crash pg2, kill pg3, 7 B during, heal, start pg3');
+      expect([trial.status, ...trial.checks.flatMap(idsOn)]).toEqual([status, id]);
+    },
+  );
 
   it('keeps the warnings about the healthy cluster', async () => {
     expect((await run('node-crash', FAILOVER)).warnings).toEqual([{ id: 'logged-error' }]);
   });
 
+  const NO_WAL = { wal_keep_size: '0' };
   const NO_PRIMARY: readonly Phase[] = [
     ['pg1', 'primary', 0, 2],
     ['pg1', 'down', 2],
@@ -202,7 +214,9 @@ describe('a trial', () => {
     ['node-crash', FAILOVER, { strain: 'too busy' }, 'error'],
     ['node-crash', FAILOVER, { missesChanges: true }, 'failed no-missed-changes'],
     ['node-crash', FAILOVER, { notStarted: ['/bin/a'] }, 'failed commands-start'],
-    ['node-crash', FAILOVER, { rebuilt: [{ node: 'pg1' }] }, 'passed rebuild'],
+    ['node-crash', FAILOVER, { rebuilt: [{ node: 'pg1' }] }, 'failed replicas-rejoin'],
+    ['partition', FAILOVER, { keepsWal: 'before', settings: NO_WAL }, 'error kept-wal'],
+    ['standby-loss', STEADY, { keepsWal: 'during', settings: NO_WAL }, 'error kept-wal'],
     ['node-crash', SPLIT, {}, 'failed no-lost-writes one-primary'],
     ['dcs-outage', STEADY, { lacksDcs: true }, 'failed dcs-returns'],
     ['standby-loss', NO_PRIMARY, {}, 'failed writes-resume no-wal'],
@@ -210,7 +224,7 @@ describe('a trial', () => {
   ])('of %s judges what it has seen: case %#', async (name, phases, given, expected) => {
     const { status, checks } = await run(name, phases, given);
     const problems = checks.flatMap((check) =>
-      check.status === 'failed' ? check.text : (check.conditionIds ?? []),
+      check.status === 'failed' ? check.text : idsOn(check),
     );
     expect([status, ...problems].join(' ')).toBe(expected);
   });

@@ -2,11 +2,14 @@
  * Generates as much WAL as a busy database would, since missing WAL can prevent a node's rejoin.
  */
 
+import { isOlder } from '../../../base/patroni-version.ts';
 import { type Lab, poll, quiet, until } from '../../cluster/lab.ts';
 import { followLog } from '../../cluster/logs.ts';
-import { leaderOf, timingOf } from '../../cluster/nodes.ts';
-import { labError, loginOf } from '../../config/directory.ts';
+import { leaderOf, patronictl, timingOf } from '../../cluster/nodes.ts';
+import { appliedConfigOf, labError, loginOf, mappingAt } from '../../config/directory.ts';
+import { INTRODUCED } from '../../config/features.ts';
 import { Connection } from '../../observe/sql.ts';
+import { SLOT_KEYS } from '../files/cluster-files.ts';
 
 export const MB = 2 ** 20;
 /** Limit: the most extra WAL to write. Each node may keep twice this amount on disk. */
@@ -17,6 +20,8 @@ const SEGMENT_MS_MAX = 60_000;
  * that PostgreSQL writes every 15 s.
  */
 const RELEASE_MS_MAX = 60_000;
+/** Patroni takes a cycle each to apply a setting, to expire a slot and to drop it. One is spare. */
+const EXPIRY_CYCLES = 4;
 /** The errors that pg_rewind and a standby log when WAL is missing. */
 const MISSING =
   /could not find previous WAL record|requested WAL segment \w+ has already been removed/;
@@ -61,31 +66,54 @@ async function advance(lab: Lab, bytes: number): Promise<string> {
   return end;
 }
 
-/**
- * Waits until the query `text` finds no slot on the primary. A timeout is no error: a slot that
- * never releases the WAL is part of the setup under test.
- */
-async function untilSlotsRelease(lab: Lab, what: string, text: string, ms: number): Promise<void> {
+/** Returns whether the primary has no slot that meets `condition`, within `ms`. */
+async function hasNoSlot(lab: Lab, condition: string, ms: number): Promise<boolean> {
+  const text = `select from pg_replication_slots where ${condition}`;
   const obstacle = async () => ((await lab.probes.query(leaderOf(lab), text)).length ? '' : null);
-  await poll(lab, quiet, what, obstacle, ms);
+  return (await poll(lab, quiet, 'the slots to release their WAL', obstacle, ms)) === null;
 }
 
-/** Writes WAL after a checkpoint, which pg_rewind will later need from the old primary. */
-export async function writeWalBefore(lab: Lab, bytes: number): Promise<void> {
+/**
+ * Writes WAL after a checkpoint, which pg_rewind will later need from the old primary. Returns
+ * whether the logical slots have released it.
+ */
+export async function writeWalBefore(lab: Lab, bytes: number): Promise<boolean> {
   await lab.probes.query(leaderOf(lab), 'checkpoint');
-  const text = `select from pg_replication_slots
-    where slot_type = 'logical' and restart_lsn < '${await advance(lab, bytes)}'`;
-  await untilSlotsRelease(lab, 'the logical slots', text, RELEASE_MS_MAX);
+  const isBehind = `slot_type = 'logical' and restart_lsn < '${await advance(lab, bytes)}'`;
+  return hasNoSlot(lab, isBehind, RELEASE_MS_MAX);
 }
 
-/** Writes WAL that the absent node will need, and then a checkpoint, which may remove that WAL. */
-export async function writeWalDuring(lab: Lab, bytes: number): Promise<void> {
+/**
+ * Writes WAL that the absent node will need, and then a checkpoint, which may remove that WAL.
+ * Returns whether the node's slot was gone by then, unless that is a permanent one.
+ */
+export async function writeWalDuring(lab: Lab, bytes: number): Promise<boolean> {
   await advance(lab, bytes);
-  // The slot of a dead machine stays active until wal_sender_timeout, which may have only just
-  // ended. If Patroni means to drop the slot, it must get to do so, or the slot would keep the WAL.
-  const text = "select from pg_replication_slots where slot_type = 'physical' and not active";
-  await untilSlotsRelease(lab, 'the unused slots', text, 2 * timingOf(lab).loopMs);
+  const isReleased = await expireSlots(lab);
   await lab.probes.query(leaderOf(lab), 'checkpoint');
+  return isReleased;
+}
+
+/**
+ * Lets the slots of absent nodes expire, as they do in a longer failure. Patroni 4 keeps them for
+ * `member_slots_ttl`, which is half an hour by default, so this shortens that for a moment.
+ */
+async function expireSlots(lab: Lab): Promise<boolean> {
+  const dynamic = appliedConfigOf(lab, leaderOf(lab));
+  const permanent = SLOT_KEYS.flatMap((key) => Object.keys(mappingAt(dynamic, key)));
+  const names = permanent.filter((name) => /^\w+$/.test(name));
+  const isUnused = `slot_type = 'physical' and not active and slot_name <> all('{${names}}')`;
+  const { ttlMs, loopMs } = timingOf(lab);
+  const isGone = () => hasNoSlot(lab, isUnused, ttlMs + EXPIRY_CYCLES * loopMs);
+  if (isOlder(lab.versions.patroni, INTRODUCED['bootstrap.dcs.member_slots_ttl'])) return isGone();
+  if (await hasNoSlot(lab, isUnused, 0)) return true;
+  const keepFor = (time: unknown) =>
+    patronictl(lab, quiet, 'edit-config', '--force', '--quiet', `--set=member_slots_ttl=${time}`);
+  await keepFor(1);
+  lab.timeline.action('the lab lets the slots of absent nodes expire');
+  const hasExpired = await isGone();
+  await keepFor(dynamic['member_slots_ttl'] ?? null);
+  return hasExpired;
 }
 
 /** Follows the nodes' logs. The returned function gives the first new error about missing WAL. */
