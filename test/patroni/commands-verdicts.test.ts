@@ -277,7 +277,8 @@ describe('lab patroni check', () => {
     ],
     [ETCD, 'switchover', ['--sandbox=false'], 0],
     [{ ...ETCD, ...GUARDED }, 'dcs-hang', [], 1],
-    [{ consul: { host: 'a' } }, 'node-crash', ['--sandbox=false'], 2],
+    [{ consul: { host: 'a' } }, 'switchover', ['--sandbox=false'], 2],
+    [{ consul: { host: 'a' } }, 'switchover', ['--sandbox=false', '--accept=other-dcs'], 0],
   ])('of %j, with %s and %j, exits with %d', async (values, failure, flags, code) => {
     const outcome = await checkFile(values, failure, ...flags);
     expect(outcome.code, outcome.stdout).toBe(code);
