@@ -182,3 +182,13 @@ it.each([
     expect(readingsOf(clusterOf(...filesWith({ both }))).map(({ id }) => id)).toEqual(ids);
   },
 );
+
+it.each([
+  ['exit 0', []],
+  ['cd /', []],
+  ['exit 1', ['command']],
+  ['cd / && push %p', ['command']],
+])('the archive_command "%s" needs a run only if it does something', (archive_command, rules) => {
+  const both = { 'postgresql.parameters': { archive_mode: true, archive_command } };
+  expect(rulesOf(filesWith({ both }), OPEN)).toEqual(rules);
+});

@@ -90,3 +90,26 @@ it.each([...'*&!|>@`%[{"\'', '"\\', '!!', '!a!', 'a: '])(
     expect(message + warn.mock.calls.join()).not.toContain('unter2');
   },
 );
+
+const COPY = { username: 'copy', password: 'a' };
+const ADMIN = { username: 'admin', password: 'b' };
+
+it.each([
+  [{ superuser: ADMIN }, false],
+  [{ pg_rewind: ADMIN }, true],
+])('the check reads the logins of an old file with %j as Patroni does', (more, rewinds) => {
+  const { nodes } = clusterOf({ postgresql: { use_pg_rewind: true, replication: COPY, ...more } });
+  expect(nodes[0].settings['postgresql']).toEqual({
+    authentication: { replication: COPY, superuser: ADMIN },
+    use_pg_rewind: rewinds,
+  });
+});
+
+it('the check ignores the logins of an old file if a variable gives one, as Patroni does', () => {
+  const { sources } = clusterOf({ postgresql: { replication: COPY } });
+  const { nodes } = new ClusterFiles(sources, given({ env: ['PATRONI_SUPERUSER_USERNAME=a'] }));
+  expect(nodes[0].settings['postgresql']).toEqual({
+    authentication: { superuser: { username: 'a' } },
+    replication: COPY,
+  });
+});

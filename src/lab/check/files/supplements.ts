@@ -1,10 +1,10 @@
 /** Reads a node's inputs besides patroni.yml: variables, PostgreSQL's files and host names. */
 
 import { isIPv4 } from 'node:net';
-import { labError, valueAt } from '../../config/directory.ts';
+import { labError, mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { Settings } from '../../config/options.ts';
-import { nested, patched, readText } from '../../config/user-config.ts';
+import { nested, patched, readText, withValue } from '../../config/user-config.ts';
 import { type Parameters, readPostgresqlConf } from './postgresql-conf.ts';
 
 type Variables = Readonly<Record<string, string>>;
@@ -119,6 +119,23 @@ export function readSupplements(pathsOf: (flag: string) => readonly string[]): S
 }
 
 /**
+ * Moves the logins of an old file into `postgresql.authentication`, as Patroni does if that section
+ * is missing. Such a node uses pg_rewind only if it has a section of that name.
+ */
+function withOldLogins(settings: Settings): Settings {
+  const own = mappingAt(settings, 'postgresql');
+  const { replication, pg_rewind: rewind, superuser = rewind } = own;
+  if ('authentication' in own || !replication) return settings;
+  return withValue(settings, 'postgresql', {
+    authentication: { replication, ...(superuser !== undefined && { superuser }) },
+    use_pg_rewind: 'pg_rewind' in own,
+    replication: null,
+    superuser: null,
+    pg_rewind: null,
+  });
+}
+
+/**
  * Applies the environment variables of node `index` to `file`. Returns the resulting settings, the
  * remaining variables and PostgreSQL's files. A setting that keeps a placeholder is removed.
  */
@@ -132,6 +149,7 @@ export function supplemented(file: Settings, all: Supplements, index: number) {
     const path = pathOf(name);
     if (path && text) settings = patched(settings, nested(path.split('.'), parsed(path, text)));
   }
+  settings = withOldLogins(settings);
   const env: Variables = Object.fromEntries(variables.filter(([name]) => !pathOf(name)));
   const placeholders = SUPPLIED.filter((path) =>
     [valueAt(settings, path)].flat().some(isPlaceholder),
