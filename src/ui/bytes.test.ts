@@ -5,6 +5,7 @@ import {
   merged,
   only,
   prefixEnd,
+  preview,
   shown,
   spanOf,
   textOf,
@@ -43,4 +44,11 @@ it('the web UI indents JSON without changing its tokens', () => {
   expect(lines).toContain('\n  "id": 12345678901234567890,\n  "id": 1.0,\n  "a": [],\n');
   expect(indented(lines)).toBe(lines);
   expect([indented('"a"'), indented('{a}'), indented('[1')]).toEqual([null, null, null]);
+});
+
+it('a preview ends between characters, wherever its limit falls', () => {
+  const bytes = bytesOf('aé你🏠b');
+  const previews = Array.from({ length: 11 }, (_, i) => preview(bytes, i + 1));
+  const whole = ['a', 'a', 'aé', 'aé', 'aé', 'aé你', 'aé你', 'aé你', 'aé你', 'aé你🏠'];
+  expect(previews).toEqual([...whole.map((text) => `${text}…`), 'aé你🏠b']);
 });

@@ -36,6 +36,12 @@ export function shown(bytes: Bytes): string {
   return [...(text ?? bytes)].map((one) => (mustEscape(one, text) ? escaped(one) : one)).join('');
 }
 
+/** Like `shown`, for at most the first `max` bytes. It does not cut within a character. */
+export function preview(bytes: Bytes, max: number): string {
+  if (bytes.length <= max) return shown(bytes);
+  return `${shown(bytes.slice(0, max + 1).replace(/[\xc2-\xf4][\x80-\xbf]{0,3}$|.$/s, ''))}…`;
+}
+
 function mustEscape(character: string, text: string | null): boolean {
   return text === null ? !/[ -~]/.test(character) : INVISIBLE.test(character);
 }

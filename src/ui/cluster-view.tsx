@@ -2,8 +2,8 @@
 
 import { useRef } from 'preact/hooks';
 import type { Gateway, Status } from './gateway.ts';
-import { hexOf } from './key-pane.tsx';
-import { ErrorMessage, Fact, useQuery } from './parts.tsx';
+import { Fact } from './parts.tsx';
+import { Progress, type Query, useQuery } from './query.tsx';
 import { type ReachedMember, toleranceText } from './reach.ts';
 import { sizeOf } from './value.tsx';
 
@@ -26,23 +26,16 @@ interface ClusterViewProps {
   readonly samples: readonly Sample[];
   /** Whether the member that serves the web UI responds. If not, the other props are stale. */
   readonly isReachable: boolean;
-  readonly members: readonly ReachedMember[] | null;
-  /** Why `members` is missing or out of date. */
-  readonly errorText: string | null;
+  readonly members: Query<readonly ReachedMember[]>;
 }
 
-export function ClusterView({
-  gateway,
-  samples,
-  isReachable,
-  members,
-  errorText,
-}: ClusterViewProps) {
+export function ClusterView({ gateway, samples, isReachable, members: query }: ClusterViewProps) {
+  const { data: members, errorText } = query;
   const status = samples.at(-1)?.status;
   if (status === undefined) return null;
   return (
     <section class="pane wide" aria-label="Cluster">
-      <ErrorMessage text={errorText} />
+      <Progress of={query} />
       <h2>Members</h2>
       <table>
         <thead>
@@ -62,7 +55,7 @@ export function ClusterView({
                 {member.id === status.memberId && <span class="dim"> (this one)</span>}
               </td>
               <td data-name="Id">
-                <code>{hexOf(member.id)}</code>
+                <code>{BigInt(member.id).toString(16)}</code>
               </td>
               <td>
                 {isReachable ? (
@@ -139,8 +132,8 @@ function Requests({ gateway }: { gateway: Gateway }) {
       .sort(([, a], [, b]) => b - a)
       .slice(0, METHODS_MAX);
   };
-  const { data: rates } = useQuery(ask, gateway, EVERY_MS);
-  if (rates === null || rates.length === 0) return null;
+  const { data: rates, errorText } = useQuery(ask, gateway, EVERY_MS);
+  if (rates === null || rates.length === 0 || errorText !== null) return null;
   return (
     <>
       <h2>Requests per second</h2>

@@ -4,11 +4,10 @@
  */
 
 import { type Bytes, EVERYTHING, merged, only, type Span } from './bytes.ts';
+import { Code, failWrite, GatewayError, nullIf } from './failure.ts';
 
 const CALL_MS_MAX = 15_000;
-const RECONNECT_MS = 1000;
 const STORAGE_KEY = 'etcd user';
-const UNAUTHENTICATED = 16;
 /** Matches the request counters in /metrics, which has one line per method and status code. */
 const HANDLED = /^grpc_server_handled_total\{.*grpc_method="(\w+)".*\} (\S+)$/gm;
 /** Matches the peers in /metrics to which the member is connected. Their IDs are hexadecimal. */
@@ -46,6 +45,8 @@ export interface Status {
   readonly bytes: number;
   readonly bytesInUse: number;
   readonly bytesMax: number;
+  /** The cluster's alarms, and what else the member reports about its data. */
+  readonly alarms: readonly string[];
 }
 
 export interface Member {
@@ -56,28 +57,13 @@ export interface Member {
   readonly peerUrls: readonly string[];
 }
 
-export interface Alarm {
-  readonly memberId: string;
-  readonly kind: string;
-}
-
-interface Lease {
+export interface Lease {
   readonly id: string;
   /** The remaining TTL in seconds; negative if the lease has expired. */
   readonly left: number;
   readonly granted: number;
-  readonly keys: readonly Bytes[];
-}
-
-/** An error response from the member, with its gRPC status code. */
-class GatewayError extends Error {
-  override readonly name = 'Refusal';
-  readonly code: number;
-
-  constructor(message: string, code: number) {
-    super(message.replace(/^etcdserver: /, ''));
-    this.code = code;
-  }
+  /** Null if they were not asked for. */
+  readonly keys: readonly Bytes[] | null;
 }
 
 export class Gateway {
@@ -85,6 +71,8 @@ export class Gateway {
   #token: string | null = null;
   /** The user named by the browser's client certificate, with --ext-gateway-cert-auth. */
   #certificateUser: string | null = null;
+  /** A lease that `create` has asked for, and to which it may not have attached its key. */
+  #spareLease: string | null = null;
   /** Called on logout, and when the member rejects a request as unauthenticated. */
   onLoggedOut: () => void = () => undefined;
 
@@ -124,6 +112,8 @@ export class Gateway {
       bytes: Number(answer.dbSize ?? 0),
       bytesInUse: Number(answer.dbSizeInUse ?? 0),
       bytesMax: Number(answer.dbSizeQuota ?? 0),
+      // The Alarm RPC would add an entry to the Raft log for each poll.
+      alarms: (answer.errors ?? []).flatMap(alarmOf),
     };
   }
 
@@ -138,9 +128,10 @@ export class Gateway {
     }));
   }
 
-  async alarms(): Promise<readonly Alarm[]> {
-    const { alarms = [] } = await this.#call('maintenance/alarm', { action: 'GET' });
-    return alarms.map((alarm) => ({ memberId: alarm.memberID ?? '0', kind: alarm.alarm }));
+  /** Resolves if a quorum serves reads. It writes nothing, and needs no permission for a key. */
+  async confirmQuorum(): Promise<true> {
+    await this.#call('cluster/member/list', { linearizable: true });
+    return true;
   }
 
   /** Returns the number of client requests that the member has handled, by method. */
@@ -194,31 +185,66 @@ export class Gateway {
     return { keys, count: Number(count), revision: Number(header.revision) };
   }
 
-  async get(key: Bytes): Promise<Lookup> {
-    const { header, kvs: [kv] = [] } = await this.#call('kv/range', { key: btoa(key) });
+  /** Reads a key as of `revision`, where 0 means now. */
+  async get(key: Bytes, revision = 0): Promise<Lookup> {
+    const { header, kvs: [kv] = [] } = await this.#call('kv/range', { key: btoa(key), revision });
     return { found: kv === undefined ? null : keyValueOf(kv), revision: Number(header.revision) };
   }
 
-  /**
-   * Puts the value if the key's mod revision is still `revision` (0 for a new key). Returns false
-   * if the key has been modified since.
-   */
-  async put(key: Bytes, value: Bytes, revision: number, ttl = 0): Promise<boolean> {
-    const lease = ttl === 0 ? '0' : (await this.#call('lease/grant', { TTL: ttl })).ID;
-    const put = { key: btoa(key), value: btoa(value) };
-    // An update keeps the key's lease.
-    const how = revision === 0 ? { lease } : { ignore_lease: true };
-    return this.#ifUnmodified(key, revision, { request_put: { ...put, ...how } });
+  /** Creates a key, with a new lease unless `ttl` is 0. Fails if the key exists. */
+  async create(key: Bytes, value: Bytes, ttl: number): Promise<void> {
+    const put = (lease: string): Promise<void> => {
+      const request = { request_put: { key: btoa(key), value: btoa(value), lease } };
+      return this.#ifUnmodified({ key, revision: 0 }, request, 'not saved: the key already exists');
+    };
+    if (ttl === 0) return put('0');
+    await this.#revokeSpareLease();
+    // The ID is chosen here, so that the lease can be found even if the response is lost.
+    const lease = String(((crypto.getRandomValues(new BigUint64Array(1))[0] ?? 0n) >> 1n) | 1n);
+    this.#spareLease = lease;
+    try {
+      await this.#call('lease/grant', { ID: lease, TTL: ttl });
+      await put(lease);
+      this.#spareLease = null;
+    } catch (error) {
+      // If this fails too, the next attempt revokes the lease before it asks for another.
+      await this.#revokeSpareLease().catch(() => undefined);
+      throw error;
+    }
   }
 
-  async remove(key: Bytes, revision: number): Promise<boolean> {
-    return this.#ifUnmodified(key, revision, { request_delete_range: { key: btoa(key) } });
+  async #revokeSpareLease(): Promise<void> {
+    const id = this.#spareLease;
+    if (id === null) return;
+    // A put whose response was lost may have attached the key, which the user may be unable to read.
+    const lease = await this.lease(id, true).catch(nullIf(Code.DENIED));
+    if (lease?.keys?.length === 0) {
+      await this.#call('lease/revoke', { ID: id }).catch(nullIf(Code.NOT_FOUND));
+    }
+    this.#spareLease = null;
   }
 
-  async #ifUnmodified(key: Bytes, revision: number, request: object): Promise<boolean> {
+  /** Replaces the value and keeps the lease. Fails if the key is no longer as `seen`. */
+  update(seen: KeyValue, value: Bytes): Promise<void> {
+    const put = { key: btoa(seen.key), value: btoa(value), ignore_lease: true };
+    return this.#ifUnmodified(seen, { request_put: put }, 'not saved: the key was modified');
+  }
+
+  /** Deletes the key. Fails if it is no longer as `seen`. */
+  remove(seen: KeyValue): Promise<void> {
+    const request = { request_delete_range: { key: btoa(seen.key) } };
+    return this.#ifUnmodified(seen, request, 'not deleted: the key was modified');
+  }
+
+  async #ifUnmodified(
+    { key, revision }: Pick<KeyValue, 'key' | 'revision'>,
+    request: object,
+    conflict: string,
+  ): Promise<void> {
     const compare = { key: btoa(key), target: 'MOD', result: 'EQUAL', mod_revision: revision };
-    const answer = await this.#call('kv/txn', { compare: [compare], success: [request] });
-    return answer.succeeded ?? false;
+    const txn = { compare: [compare], success: [request] };
+    const { succeeded } = await this.#call('kv/txn', txn).catch(failWrite);
+    if (!succeeded) throw new Error(conflict);
   }
 
   async leases(): Promise<readonly string[]> {
@@ -226,83 +252,56 @@ export class Gateway {
     return leases.map((lease) => lease.ID);
   }
 
-  async lease(id: string): Promise<Lease> {
-    const answer = await this.#call('lease/timetolive', { ID: id, keys: true });
+  async lease(id: string, withKeys: boolean): Promise<Lease> {
+    const answer = await this.#call('lease/timetolive', { ID: id, keys: withKeys });
     return {
       id,
       left: Number(answer.TTL ?? 0),
       granted: Number(answer.grantedTTL ?? 0),
-      keys: (answer.keys ?? []).map(atob),
+      keys: withKeys ? (answer.keys ?? []).map(atob) : null,
     };
   }
 
-  async revoke(id: string): Promise<void> {
-    await this.#call('lease/revoke', { ID: id });
+  /** Revokes the lease, unless that would delete a key which was not attached when it was `seen`. */
+  async revoke(seen: Lease): Promise<void> {
+    const known = new Set(seen.keys);
+    const { keys } = await this.lease(seen.id, seen.keys !== null);
+    if (keys?.some((key) => !known.has(key)))
+      throw new Error('not revoked: the lease has new keys');
+    await this.#call('lease/revoke', { ID: seen.id }).catch(failWrite);
   }
 
   /**
-   * Watches `span` from `fromRevision` (0 means now), skipping compacted revisions. Reconnects if
-   * the connection drops. Returns a function that cancels the watch.
+   * Watches `span` from the revision `from`, where 0 means now. If events have been compacted,
+   * resolves with the oldest revision that is left. Rejects if the watch ends in any other way.
    */
-  watch(span: Span, fromRevision: number, listener: WatchListener): () => void {
-    let next = fromRevision;
-    let socket: WebSocket | null = null;
-    let timer = 0;
-    let isOver = false;
-    const ask = (): void => {
-      const range = { key: btoa(span.from), range_end: btoa(span.to) };
-      socket?.send(JSON.stringify({ create_request: { ...range, start_revision: next } }));
-    };
-    const connect = (): void => {
-      const url = new URL('../v3/watch', document.baseURI);
-      url.protocol = url.protocol.replace('http', 'ws');
-      socket = new WebSocket(url, this.#token === null ? [] : ['Bearer', this.#token]);
-      socket.onopen = ask;
-      socket.onmessage = ({ data }) => receive(JSON.parse(data));
-      socket.onclose = () => {
-        if (isOver) return;
-        listener.onError('no connection; retrying');
-        timer = window.setTimeout(connect, RECONNECT_MS);
+  watch(span: Span, from: number, listener: WatchListener, signal: AbortSignal): Promise<number> {
+    signal.throwIfAborted();
+    const token = this.#token;
+    const url = new URL('../v3/watch', document.baseURI);
+    url.protocol = url.protocol.replace('http', 'ws');
+    const socket = new WebSocket(url, token === null ? [] : ['Bearer', token]);
+    const close = (): void => socket.close();
+    signal.addEventListener('abort', close);
+    const timer = window.setTimeout(close, CALL_MS_MAX);
+    const request = { key: btoa(span.from), range_end: btoa(span.to), start_revision: from };
+    socket.onopen = () => socket.send(JSON.stringify({ create_request: request }));
+    return new Promise<number>((resolve, reject) => {
+      socket.onclose = () => reject(new Error('no connection to the member'));
+      socket.onmessage = ({ data }) => {
+        window.clearTimeout(timer);
+        const { result, error }: WatchResponse = JSON.parse(data);
+        if (result?.compact_revision !== undefined) resolve(Number(result.compact_revision));
+        else if (result === undefined || result.canceled) {
+          reject(this.#failure(watchErrorOf(result?.cancel_reason ?? error?.message), token));
+        } else if (result.created) listener.created?.(Number(result.header.revision));
+        else if (result.events !== undefined) listener.changes(result.events.map(changeOf));
       };
-    };
-    const receive = ({ result, error }: WatchResponse): void => {
-      if (result === undefined) return end(error?.message ?? 'the watch was canceled');
-      if (result.created === true) {
-        // If the watch starts "now", note that revision, so that a reconnection misses no events.
-        next ||= Number(result.header.revision) + 1;
-        listener.onError(null);
-        listener.created?.();
-      }
-      const compacted = Number(result.compact_revision ?? 0);
-      if (compacted > 0) {
-        next = compacted;
-        ask();
-        return listener.onCompacted?.();
-      }
-      if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
-      const { events = [] } = result;
-      if (events.length === 0) return;
-      // A reconnection resumes after the last event. Using the header's revision would skip events,
-      // because it is ahead of them while the watch catches up.
-      next = Number(events.at(-1)?.kv.mod_revision) + 1;
-      listener.changes(
-        events.map(({ type, kv }) => ({
-          kind: type === 'DELETE' ? 'delete' : 'put',
-          at: keyValueOf(kv),
-        })),
-      );
-    };
-    const end = (reason: string): void => {
-      stop();
-      listener.onError(reason.replace(/^etcdserver: /, ''));
-    };
-    const stop = (): void => {
-      isOver = true;
+    }).finally(() => {
       window.clearTimeout(timer);
-      socket?.close();
-    };
-    connect();
-    return stop;
+      signal.removeEventListener('abort', close);
+      close();
+    });
   }
 
   #timeoutOptions(): RequestInit {
@@ -327,13 +326,22 @@ export class Gateway {
       response.status === 403 && isText
         ? { message: await response.text() }
         : await response.json().catch(() => ({ message: `HTTP status ${response.status}` }));
-    const gatewayError = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);
-    // A request without a token gets "user name is empty" once authentication is enabled.
+    const error = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);
+    throw this.#failure(error, token);
+  }
+
+  /** Returns `error`, and logs out if it means that `token` will never work again. */
+  #failure(error: GatewayError, token: string | null): GatewayError {
+    const isJwt = token?.split('.').length === 3;
     const isRefused =
-      gatewayError.code === UNAUTHENTICATED || gatewayError.message === 'user name is empty';
-    // Log out only if the current token was refused, and not for a request from before the login.
+      error.code === Code.UNAUTHENTICATED ||
+      // A request without a token gets this once authentication is enabled.
+      error.message === 'user name is empty' ||
+      // Any change of users or roles outdates a JWT. With other tokens, it fails only one read.
+      (error.message === 'revision of auth store is old' && isJwt);
+    // A request from before the login must not end it.
     if (isRefused && token === this.#token) this.logout();
-    throw gatewayError;
+    return error;
   }
 
   /** Stores the login for this tab only. A cookie would also be sent with other pages' requests. */
@@ -347,12 +355,8 @@ export class Gateway {
 
 interface WatchListener {
   changes(changes: readonly Change[]): void;
-  /** Reports an error message, or null once the error has cleared. */
-  onError(text: string | null): void;
-  /** The member has created the watch. Called again after each reconnection. */
-  created?(): void;
-  /** Called when events were missed because they had been compacted. */
-  onCompacted?(): void;
+  /** The member has created the watch, when its store was at `revision`. */
+  created?(revision: number): void;
 }
 
 /** The gateway's JSON responses by path. Fields that are 0, empty or false are omitted. */
@@ -371,12 +375,12 @@ interface Responses {
     dbSize?: string;
     dbSizeInUse?: string;
     dbSizeQuota?: string;
+    errors?: string[];
   };
-  'maintenance/alarm': { alarms?: { memberID?: string; alarm: string }[] };
   'cluster/member/list': { members?: WireMember[] };
   'kv/range': { header: Header; kvs?: WireKeyValue[]; count?: string };
   'kv/txn': { succeeded?: boolean };
-  'lease/grant': { ID: string };
+  'lease/grant': object;
   'lease/revoke': object;
   'lease/leases': { leases?: { ID: string }[] };
   'lease/timetolive': { TTL?: string; grantedTTL?: string; keys?: string[] };
@@ -404,6 +408,11 @@ interface WireKeyValue {
   lease?: string;
 }
 
+interface WireEvent {
+  type?: 'DELETE';
+  kv: WireKeyValue;
+}
+
 interface WatchResponse {
   result?: {
     header: Header;
@@ -411,9 +420,27 @@ interface WatchResponse {
     canceled?: boolean;
     cancel_reason?: string;
     compact_revision?: string;
-    events?: { type?: 'DELETE'; kv: WireKeyValue }[];
+    events?: WireEvent[];
   };
   error?: { message: string };
+}
+
+/** Parses a watch's cancel reason, which has the name of its status code in the text. */
+function watchErrorOf(reason = 'the watch was canceled'): GatewayError {
+  const [, name, text = reason] = /^rpc error: code = (\w+) desc = (.*)/.exec(reason) ?? [];
+  if (name === 'PermissionDenied') return new GatewayError(text, Code.DENIED);
+  return new GatewayError(text, name === 'Unauthenticated' ? Code.UNAUTHENTICATED : 0);
+}
+
+/** Rewords one of the errors in a status. The lack of a leader has its own place in the page. */
+function alarmOf(error: string): readonly string[] {
+  const [, id, kind] = /^memberID:(\d+) alarm:(\w+)/.exec(error) ?? [];
+  if (id !== undefined) return [`Alarm ${kind} on member ${BigInt(id).toString(16)}`];
+  return error === 'etcdserver: no leader' ? [] : [error.replace(/^etcdserver: /, 'This ')];
+}
+
+function changeOf({ type, kv }: WireEvent): Change {
+  return { kind: type === 'DELETE' ? 'delete' : 'put', at: keyValueOf(kv) };
 }
 
 function keyValueOf(kv: WireKeyValue): KeyValue {

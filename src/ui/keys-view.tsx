@@ -1,11 +1,14 @@
 /** The keys view: a tree of the keys that the user may read, next to the selected key's pane. */
 
-import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { type Bytes, bytesOf, type Span, textOf } from './bytes.ts';
-import type { Gateway } from './gateway.ts';
-import { Editor, KeyPane } from './key-pane.tsx';
-import { ErrorMessage, textOfError, useQuery, useShortcuts } from './parts.tsx';
-import { type Folder, type ReadKeys, Tree } from './tree.ts';
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { type Bytes, bytesOf, type Span, shown, textOf } from './bytes.ts';
+import { mayLeave } from './draft.ts';
+import { Editor } from './editor.tsx';
+import type { Gateway, Status } from './gateway.ts';
+import { KeyPane } from './key-pane.tsx';
+import { useShortcuts } from './parts.tsx';
+import { Progress, useQuery } from './query.tsx';
+import { type Folder, type Leaf, Tree } from './tree.ts';
 import { TreeView } from './tree-view.tsx';
 
 /** The tree refreshes automatically up to this many rows. A larger one shows a reload button. */
@@ -13,64 +16,58 @@ const AUTO_REFRESH_ROWS_MAX = 2000;
 
 interface KeysViewProps {
   readonly gateway: Gateway;
-  /** The member's current revision. A change triggers a refresh of the tree. */
-  readonly revision: number;
+  /** The member's latest status. The tree is refreshed if it is of another revision. */
+  readonly status: Status | null;
   readonly selected: Bytes | null;
   readonly onSelect: (key: Bytes | null) => void;
 }
 
 export function KeysView(props: KeysViewProps) {
-  const { data: spans, errorText } = useQuery(() => props.gateway.readable(), props.gateway);
-  if (spans === null) return <ErrorMessage text={errorText} />;
-  if (spans.length === 0) return <p class="empty">You do not have permission to read any keys.</p>;
-  return <Keys {...props} spans={spans} />;
+  const spans = useQuery(() => props.gateway.readable(), props.gateway);
+  return spans.data === null ? <Progress of={spans} /> : <Keys {...props} spans={spans.data} />;
 }
 
-function Keys({
-  gateway,
-  revision,
-  selected,
-  onSelect,
-  spans,
-}: KeysViewProps & { spans: readonly Span[] }) {
+/** Returns the tree of the keys that start with `prefix`, and keeps it current. */
+function useTree({ gateway, status }: KeysViewProps, spans: readonly Span[], prefix: Bytes) {
+  const tree = useMemo(
+    () => new Tree((span, limit) => gateway.keys(span, limit), spans, prefix),
+    [JSON.stringify(spans), prefix],
+  );
+  /** The signal of the latest load, which aborts when that load ends. */
+  const loading = useRef<AbortSignal | null>(null);
+  const query = useQuery(async (_show, signal) => {
+    loading.current = signal;
+    await (tree.root.revision === 0 ? tree.more(tree.root) : tree.refresh(signal));
+    return tree;
+  }, tree);
+  const { revision } = tree.root;
+  const isBehind = status !== null && revision !== 0 && status.revision !== revision;
+  const isLarge = tree.rows.length > AUTO_REFRESH_ROWS_MAX;
+  useEffect(() => {
+    const isIdle = loading.current?.aborted === true && query.errorText === null;
+    if (isBehind && !isLarge && isIdle) query.refetch();
+  }, [status]);
+  return { tree, query, isStale: isBehind && isLarge };
+}
+
+function Keys({ spans, ...props }: KeysViewProps & { spans: readonly Span[] }) {
+  const { gateway, selected, onSelect } = props;
   const [filter, setFilter] = useState('');
-  const [readAt, setReadAt] = useState(revision);
-  const readKeys: ReadKeys = async (span, limit) => {
-    const read = await gateway.keys(span, limit);
-    // Keep `readAt` at the oldest revision at which any part of the tree was read. It starts at 0
-    // if the member has not reported its revision yet.
-    setReadAt((last) => Math.min(last || read.revision, read.revision));
-    return read;
-  };
-  const [tree, setTree] = useState(() => new Tree(readKeys, spans));
-  const [, redraw] = useState({});
-  const [trouble, setErrorText] = useState<string | null>(null);
+  const { tree, query, isStale } = useTree(props, spans, bytesOf(filter));
   const [folder, setFolder] = useState<Bytes>('');
   const [isNew, setNew] = useState(false);
+  useLayoutEffect(() => setNew(false), [selected]);
   const search = useRef<HTMLInputElement>(null);
-  const isReading = useRef(false);
-
-  const refresh = async (): Promise<void> => {
-    if (isReading.current) return;
-    isReading.current = true;
-    try {
-      await tree.refresh();
-      setErrorText(null);
-    } catch (error) {
-      setErrorText(textOfError(error));
-    }
-    isReading.current = false;
-    setReadAt(revision);
-    redraw({});
+  const beginNew = (): void => setNew(isNew || mayLeave());
+  useShortcuts({ '/': () => search.current?.focus(), n: beginNew });
+  const select = ({ kind, path }: Leaf | Folder): boolean => {
+    if (kind === 'folder') setFolder(path);
+    if (kind === 'folder' || (path === selected && !isNew)) return true;
+    if (!mayLeave()) return false;
+    setNew(false);
+    onSelect(path);
+    return true;
   };
-  useEffect(() => {
-    if (revision === 0) return;
-    if (readAt === 0) setReadAt((last) => last || revision);
-    else if (revision !== readAt && tree.rows.length <= AUTO_REFRESH_ROWS_MAX) void refresh();
-    // Run again when a refresh sets `readAt`, because the revision may have advanced meanwhile.
-  }, [revision, readAt]);
-  useShortcuts({ '/': () => search.current?.focus(), n: () => setNew(true) });
-  const isStale = readAt !== 0 && revision > readAt && tree.rows.length > AUTO_REFRESH_ROWS_MAX;
   return (
     <div class={`split ${selected !== null || isNew ? 'with-pane' : ''}`}>
       <section class="list" aria-label="Keys">
@@ -83,31 +80,21 @@ function Keys({
             value={filter}
             spellcheck={false}
             autocapitalize="none"
-            onInput={({ currentTarget: { value } }) => {
-              setFilter(value);
-              setTree(new Tree(readKeys, spans, bytesOf(value)));
-            }}
+            onInput={({ currentTarget }) => setFilter(currentTarget.value)}
           />
-          <button type="button" title="n" onClick={() => setNew(true)}>
+          <button type="button" title="n" onClick={beginNew}>
             New
           </button>
         </header>
-        <ErrorMessage text={trouble} />
-        {(isStale || trouble !== null) && (
-          <button type="button" class="stale" onClick={refresh}>
-            {isStale ? 'Keys have changed: reload' : 'Try again'}
+        {/* The tree has its own row for keys that are loading. */}
+        <Progress of={{ ...query, data: tree }} />
+        {isStale && (
+          <button type="button" class="stale" onClick={query.refetch}>
+            Keys have changed: reload
           </button>
         )}
-        <TreeView
-          tree={tree}
-          selected={selected}
-          onError={(error) => setErrorText(textOfError(error))}
-          onSelect={(node) => {
-            if (node.kind === 'folder') return setFolder((node as Folder).path);
-            setNew(false);
-            onSelect(node.path);
-          }}
-        />
+        {tree.rows.length === 0 && <p class="empty">{emptyText(spans, filter, gateway.user)}</p>}
+        <TreeView tree={tree} selected={selected} onError={query.refetch} onSelect={select} />
       </section>
       {isNew ? (
         <NewKey
@@ -117,7 +104,7 @@ function Keys({
             setNew(false);
             if (key === null) return;
             onSelect(key);
-            void refresh();
+            query.refetch();
           }}
         />
       ) : selected === null ? (
@@ -127,12 +114,18 @@ function Keys({
           key={selected}
           gateway={gateway}
           path={selected}
-          onChange={refresh}
+          onChange={query.refetch}
           onClose={() => onSelect(null)}
         />
       )}
     </div>
   );
+}
+
+function emptyText(spans: readonly Span[], filter: string, user: string | null): string {
+  if (spans.length === 0) return 'You do not have permission to read any keys.';
+  const keys = user === null ? 'keys' : 'keys that you may read';
+  return `There are no ${keys}${filter === '' ? '' : ` with the prefix ${filter}`}.`;
 }
 
 const SHORTCUTS = [
@@ -166,7 +159,8 @@ interface NewKeyProps {
 }
 
 function NewKey({ gateway, folder, onDone }: NewKeyProps) {
-  const [key, setKey] = useState(textOf(folder) ?? '');
+  // The field would hide a line break in the folder's name.
+  const [key, setKey] = useState(textOf(folder) === shown(folder) ? shown(folder) : '');
   const input = useRef<HTMLInputElement>(null);
   // This runs after the editor has focused itself, so the key field ends up with the focus.
   useLayoutEffect(() => input.current?.focus(), []);

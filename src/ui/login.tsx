@@ -1,34 +1,38 @@
 /** The login form, which authenticates as an etcd user. */
 
-import { useState } from 'preact/hooks';
 import type { Gateway } from './gateway.ts';
-import { Alert, focused, textOfError, useQuery } from './parts.tsx';
+import { Alert, focused } from './parts.tsx';
+import { useAction, useQuery } from './query.tsx';
 
 const EVERY_MS = 2000;
 const NO_LEADER = 'This member has no leader. Logging in needs a quorum.';
 
-export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => void }) {
-  const [errorText, setErrorText] = useState<string | null>(null);
+interface LoginProps {
+  readonly gateway: Gateway;
+  /** Whether an unsaved edit waits behind the form. */
+  readonly keepsDraft: boolean;
+  readonly onDone: () => void;
+}
+
+export function Login({ gateway, keepsDraft, onDone }: LoginProps) {
+  const { run, isBusy, errorText } = useAction();
   const leaderless = useQuery(() => gateway.isLeaderless(), gateway, EVERY_MS);
   const isLeaderless = leaderless.data === true && leaderless.errorText === null;
   const login = async (form: HTMLFormElement): Promise<void> => {
     const given = new FormData(form);
-    try {
-      await gateway.login(String(given.get('name')), String(given.get('password')));
-      onDone();
-    } catch (error) {
-      setErrorText(textOfError(error));
-    }
+    await gateway.login(String(given.get('name')), String(given.get('password')));
+    onDone();
   };
   return (
     <form
       class="login"
       onSubmit={(event) => {
         event.preventDefault();
-        void login(event.currentTarget);
+        run(() => login(event.currentTarget));
       }}
     >
       <h1>etcd</h1>
+      {keepsDraft && <p>Log in again to continue your unsaved edit.</p>}
       <label>
         User
         <input name="name" autocomplete="username" autocapitalize="none" required ref={focused} />
@@ -39,7 +43,7 @@ export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => voi
       </label>
       <Alert text={isLeaderless ? NO_LEADER : errorText} />
       <button type="submit" class="main">
-        Log in
+        {isBusy ? 'Logging in…' : 'Log in'}
       </button>
     </form>
   );

@@ -4,14 +4,16 @@
  */
 
 import { render } from 'preact';
-import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Bytes } from './bytes.ts';
 import { ClusterView, ratesOf, SAMPLES_MAX, type Sample } from './cluster-view.tsx';
-import { type Alarm, Gateway, type Status } from './gateway.ts';
+import { hasDraft, mayLeave } from './draft.ts';
+import { Gateway, type Status } from './gateway.ts';
 import { KeysView } from './keys-view.tsx';
 import { LeasesView } from './leases-view.tsx';
 import { Login } from './login.tsx';
-import { Alert, IsOutageShown, useQuery } from './parts.tsx';
+import { Alert } from './parts.tsx';
+import { Loading, Page, type Query, useQuery } from './query.tsx';
 import { failuresTolerated, outageText, type ReachedMember } from './reach.ts';
 import { sizeOf } from './value.tsx';
 import { WatchView } from './watch-view.tsx';
@@ -45,7 +47,12 @@ function goTo(view: View, key: Bytes | null = null): void {
 function useRoute(): Route {
   const [route, setRoute] = useState(() => routeOf(location.hash));
   useLayoutEffect(() => {
-    const follow = (): void => setRoute(routeOf(location.hash));
+    const follow = ({ oldURL }: HashChangeEvent): void => {
+      const next = routeOf(location.hash);
+      const last = routeOf(new URL(oldURL).hash);
+      if ((next.view === last.view && next.key === last.key) || mayLeave()) setRoute(next);
+      else history.pushState(null, '', oldURL);
+    };
     window.addEventListener('hashchange', follow);
     return () => window.removeEventListener('hashchange', follow);
   }, []);
@@ -54,25 +61,43 @@ function useRoute(): Route {
 
 function App({ gateway }: { gateway: Gateway }) {
   const [isLoggedOut, setLoggedOut] = useState<boolean | null>(null);
-  const { data: needsLogin, errorText } = useQuery(() => gateway.needsLogin(), gateway);
+  const [epoch, setEpoch] = useState(0);
+  const startOver = (): void => setEpoch((last) => last + 1);
+  const needsLogin = useQuery(() => gateway.needsLogin(), gateway);
   useEffect(() => {
     gateway.onLoggedOut = () => setLoggedOut(true);
   }, [gateway]);
-  if (isLoggedOut ?? needsLogin) {
-    return <Login gateway={gateway} onDone={() => setLoggedOut(false)} />;
-  }
-  // The web UI renders before `needsLogin` is known, because that request needs a quorum.
-  return <Cluster gateway={gateway} isUserKnown={needsLogin !== null} userErrorText={errorText} />;
+  const showsLogin = isLoggedOut ?? needsLogin.data ?? false;
+  // An unsaved edit outlasts an expired login, but another user must not get the page's data.
+  const owner = useRef({ user: gateway.user, count: 0 }).current;
+  if (gateway.user !== null && owner.user !== null && gateway.user !== owner.user) owner.count++;
+  owner.user = gateway.user ?? owner.user;
+  const onLogin = (): void => {
+    setLoggedOut(false);
+    startOver();
+  };
+  return (
+    <>
+      {showsLogin && <Login gateway={gateway} keepsDraft={hasDraft()} onDone={onLogin} />}
+      {/* The page renders before `needsLogin` is known, because that request needs a quorum. */}
+      {(!showsLogin || hasDraft()) && (
+        <div key={owner.count} class="page" hidden={showsLogin}>
+          <Cluster gateway={gateway} needsLogin={needsLogin} epoch={epoch} startOver={startOver} />
+        </div>
+      )}
+    </>
+  );
 }
 
 interface ClusterProps {
   readonly gateway: Gateway;
-  /** Whether the user is known. The keys and watch views need that to choose readable ranges. */
-  readonly isUserKnown: boolean;
-  readonly userErrorText: string | null;
+  /** The keys and watch views wait for it, because the user decides which ranges they read. */
+  readonly needsLogin: Query<boolean>;
+  readonly epoch: number;
+  readonly startOver: () => void;
 }
 
-function Cluster({ gateway, isUserKnown, userErrorText }: ClusterProps) {
+function Cluster({ gateway, needsLogin, epoch, startOver }: ClusterProps) {
   const route = useRoute();
   const [samples, setSamples] = useState<readonly Sample[]>([]);
   const sample = async (): Promise<Status> => {
@@ -80,16 +105,20 @@ function Cluster({ gateway, isUserKnown, userErrorText }: ClusterProps) {
     setSamples((last) => [...last, { atMs: performance.now(), status }].slice(-SAMPLES_MAX));
     return status;
   };
-  // The queries are separate, because the request for alarms hangs while there is no quorum.
+  // The queries are separate, because a confirmation hangs while there is no quorum.
   const { data: status, errorText } = useQuery(sample, gateway, EVERY_MS);
-  const alarms = useQuery(() => gateway.alarms(), gateway, EVERY_MS);
+  const quorum = useQuery(() => gateway.confirmQuorum(), gateway, MEMBERS_EVERY_MS);
   const members = useQuery(() => reachedMembers(gateway), gateway, MEMBERS_EVERY_MS);
   const current = members.errorText === null ? members.data : null;
   const isReachable = errorText === null;
   const hasLeader = status?.leader !== '0';
-  const problem = problemOf(hasLeader, isReachable, alarms.data ?? [], current);
-  const isKnown = current !== null && alarms.data !== null && alarms.errorText === null;
+  const problem = problemOf(hasLeader, isReachable, status?.alarms ?? [], current);
+  const isKnown = current !== null && quorum.data !== null && quorum.errorText === null;
   const outage = errorText ?? outageText(hasLeader, current);
+  const isOutageShown = outage !== null;
+  // A watch may hang on a connection that broke without notice, so all start over after an outage.
+  useEffect(() => (isOutageShown ? startOver : undefined), [isOutageShown]);
+  const isUserKnown = needsLogin.data !== null;
   const open = (key: Bytes): void => goTo('keys', key);
   return (
     <>
@@ -117,23 +146,24 @@ function Cluster({ gateway, isUserKnown, userErrorText }: ClusterProps) {
           </p>
         )}
         {gateway.user !== null && (
-          <button type="button" onClick={() => gateway.logout()}>
+          <button type="button" onClick={() => mayLeave() && gateway.logout()}>
             Log out {gateway.user}
           </button>
         )}
       </header>
-      {alarms.data?.map(({ kind, memberId }) => (
+      {status?.alarms.map((text) => (
         <p class="alarm" role="alert">
-          Alarm {kind} on member {BigInt(memberId).toString(16)}
+          {text}
         </p>
       ))}
-      <Alert text={outage ?? userErrorText ?? alarms.errorText} />
-      <IsOutageShown.Provider value={outage !== null}>
+      <Alert text={outage ?? needsLogin.errorText ?? quorum.errorText} />
+      <Page.Provider value={{ epoch, startOver, isOutageShown }}>
         <main>
+          {!isUserKnown && ['keys', 'watch'].includes(route.view) && <Loading />}
           {route.view === 'keys' && isUserKnown && (
             <KeysView
               gateway={gateway}
-              revision={status?.revision ?? 0}
+              status={status}
               selected={route.key}
               onSelect={(key) => goTo('keys', key)}
             />
@@ -145,12 +175,11 @@ function Cluster({ gateway, isUserKnown, userErrorText }: ClusterProps) {
               gateway={gateway}
               samples={samples}
               isReachable={isReachable}
-              members={members.data}
-              errorText={members.errorText}
+              members={members}
             />
           )}
         </main>
-      </IsOutageShown.Provider>
+      </Page.Provider>
     </>
   );
 }
@@ -169,7 +198,7 @@ async function reachedMembers(gateway: Gateway): Promise<readonly ReachedMember[
 function problemOf(
   hasLeader: boolean,
   isReachable: boolean,
-  alarms: readonly Alarm[],
+  alarms: readonly string[],
   members: readonly ReachedMember[] | null,
 ): string | null {
   if (!isReachable) return 'unreachable';

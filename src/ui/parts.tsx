@@ -1,55 +1,8 @@
-/** Hooks and small components that the views share: data fetching, shortcuts and error display. */
+/** Small components, hooks and formats that the views share. */
 
-import { type ComponentChildren, createContext } from 'preact';
-import { useCallback, useContext, useEffect, useLayoutEffect, useState } from 'preact/hooks';
-
-interface QueryResult<T> {
-  readonly data: T | null;
-  readonly errorText: string | null;
-  readonly refetch: () => void;
-}
-
-/** The delay before a failed request is retried, if there is no polling interval. */
-const RETRY_MS = 3000;
-
-/** Calls `ask` on mount, when `queryKey` changes, after an error, and every `everyMs` if not 0. */
-export function useQuery<T>(ask: () => Promise<T>, queryKey: unknown, everyMs = 0): QueryResult<T> {
-  const [state, setState] = useState<{
-    data: T | null;
-    errorText: string | null;
-    queryKey: unknown;
-  }>({
-    data: null,
-    errorText: null,
-    queryKey,
-  });
-  const [round, setRound] = useState(0);
-  const refetch = useCallback(() => setRound((last) => last + 1), []);
-  useEffect(() => {
-    let isCurrent = true;
-    let timer = 0;
-    const run = async (): Promise<void> => {
-      let waitMs = everyMs;
-      try {
-        // Skip polling while the tab is hidden.
-        const data = document.hidden && everyMs > 0 ? null : await ask();
-        if (isCurrent && data !== null) setState({ data, errorText: null, queryKey });
-      } catch (error) {
-        waitMs ||= RETRY_MS;
-        if (isCurrent) setState((last) => ({ ...last, errorText: textOfError(error) }));
-      }
-      if (isCurrent && waitMs > 0) timer = window.setTimeout(run, waitMs);
-    };
-    void run();
-    return () => {
-      isCurrent = false;
-      window.clearTimeout(timer);
-    };
-  }, [queryKey, round]);
-  return state.queryKey === queryKey
-    ? { ...state, refetch }
-    : { data: null, errorText: null, refetch };
-}
+import type { ComponentChildren } from 'preact';
+import { useLayoutEffect, useState } from 'preact/hooks';
+import type { Action } from './query.tsx';
 
 /** A `ref` callback that focuses the element when it mounts. */
 export function focused(element: HTMLElement | null): void {
@@ -73,18 +26,11 @@ export function useShortcuts(shortcuts: Readonly<Record<string, () => void>>): v
   });
 }
 
-export function textOfError(error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
-  if (error.name === 'TimeoutError') return 'request timed out';
-  return error.name === 'TypeError' ? 'cannot reach the member' : error.message;
-}
-
-/** Whether the top of the page already says that the member is down or has no quorum. */
-export const IsOutageShown = createContext(false);
-
-/** The error of a read. It is hidden during an outage, in which every read fails. */
-export function ErrorMessage({ text }: { text: string | null }) {
-  return useContext(IsOutageShown) ? null : <Alert text={text} />;
+/** Formats a decimal lease ID as etcdctl does, with Go's %016x. */
+export function leaseText(id: string): string {
+  const sign = id.startsWith('-') ? '-' : '';
+  const digits = BigInt(id.slice(sign.length)).toString(16);
+  return sign + digits.padStart(16 - sign.length, '0');
 }
 
 /** An error that is always shown, such as the failure of the user's own action. */
@@ -106,31 +52,40 @@ export function Fact({ name, children }: { name: string; children: ComponentChil
   );
 }
 
-interface ConfirmButtonProps {
-  readonly question: string;
-  readonly onConfirm: () => void;
+interface ConfirmButtonProps<T> {
+  /** What the action applies to. It is fixed when the question appears. */
+  readonly subject: T;
+  readonly question: (subject: T) => string;
+  readonly action: Action;
+  readonly onConfirm: (subject: T) => Promise<void>;
   readonly children: ComponentChildren;
 }
 
 /** A button that asks for confirmation. */
-export function ConfirmButton({ question, onConfirm, children }: ConfirmButtonProps) {
-  const [isAsked, setAsked] = useState(false);
-  if (!isAsked) {
+export function ConfirmButton<T>(props: ConfirmButtonProps<T>) {
+  const { subject, question, action, onConfirm, children } = props;
+  const [asked, setAsked] = useState<T | null>(null);
+  if (asked === null) {
     return (
-      <button type="button" onClick={() => setAsked(true)}>
+      <button type="button" onClick={() => setAsked(subject)}>
         {children}
       </button>
     );
   }
+  const confirm = ({ detail: clicks }: MouseEvent): void => {
+    // The second half of a double click is no answer to the question.
+    if (clicks < 2) action.run(() => onConfirm(asked).finally(() => setAsked(null)));
+  };
   return (
-    <span class="sure">
-      {question}{' '}
-      <button type="button" class="danger" onClick={onConfirm}>
+    <fieldset class="sure" disabled={action.isBusy}>
+      {question(asked)}{' '}
+      <button type="button" class="danger" onClick={confirm}>
         {children}
+        {action.isBusy && '…'}
       </button>{' '}
-      <button type="button" onClick={() => setAsked(false)}>
+      <button type="button" onClick={() => setAsked(null)}>
         Cancel
       </button>
-    </span>
+    </fieldset>
   );
 }

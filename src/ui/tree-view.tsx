@@ -15,8 +15,9 @@ interface TreeViewProps {
   readonly tree: Tree;
   /** The key that is shown beside the tree. */
   readonly selected: Bytes | null;
-  readonly onSelect: (node: Leaf | Folder) => void;
-  readonly onError: (error: unknown) => void;
+  /** Returns false if the user has chosen to stay where they are. */
+  readonly onSelect: (node: Leaf | Folder) => boolean;
+  readonly onError: () => void;
 }
 
 export function TreeView({ tree, selected, onSelect, onError }: TreeViewProps) {
@@ -74,8 +75,7 @@ export function TreeView({ tree, selected, onSelect, onError }: TreeViewProps) {
     redraw({});
   };
   const choose = (node: Leaf | Folder): void => {
-    setCursor(node);
-    onSelect(node);
+    if (onSelect(node)) setCursor(node);
   };
   const moveTo = (index: number): void => {
     const to = Math.max(0, Math.min(rows.length - 1, index));

@@ -13,7 +13,7 @@ function treeOf(keys: readonly Bytes[], spans: readonly Span[] = [EVERYTHING], p
       const some = all.slice(0, limit);
       read.requests++;
       read.keys += some.length;
-      return { keys: some, count: all.length };
+      return { keys: some, count: all.length, revision: 1 };
     },
     spans,
     prefix,

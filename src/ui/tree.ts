@@ -5,11 +5,15 @@
 
 import { type Bytes, isBefore, prefixEnd, type Span, spanOf, within } from './bytes.ts';
 
-/** Reads the first `limit` keys of a span, and the span's total key count. */
+/** Reads the first `limit` keys of a span, the span's total key count and the store's revision. */
 export type ReadKeys = (
   span: Span,
   limit: number,
-) => Promise<{ readonly keys: readonly Bytes[]; readonly count: number }>;
+) => Promise<{
+  readonly keys: readonly Bytes[];
+  readonly count: number;
+  readonly revision: number;
+}>;
 
 export interface Leaf {
   readonly kind: 'key';
@@ -36,7 +40,9 @@ export interface Folder {
    */
   partial: { readonly folder: Folder; readonly upToIt: number } | null;
   reading: Promise<void> | null;
-  /** The last read failed. The view does not retry it on its own. */
+  /** The store's revision when the first page was read, or 0 before that. */
+  revision: number;
+  /** The last read failed. `refresh` retries it. */
   hasFailed: boolean;
 }
 
@@ -114,16 +120,19 @@ export class Tree {
   }
 
   /** Reloads the tree, keeping open folders open. `rows` shows the old tree until it is done. */
-  async refresh(): Promise<void> {
-    this.#root = await this.#reload(this.#root, this.#createRoot());
+  async refresh(signal?: AbortSignal): Promise<void> {
+    const root = await this.#reload(this.#root, this.#createRoot());
+    signal?.throwIfAborted();
+    this.#root = root;
     this.#rows = null;
   }
 
   async #reload(old: Folder, folder: Folder): Promise<Folder> {
     folder.isOpen = true;
+    const wanted = old.children.length + (old.hasFailed ? 1 : 0);
     do {
       await this.more(folder);
-    } while (folder.rest.length > 0 && folder.children.length < old.children.length);
+    } while (folder.rest.length > 0 && folder.children.length < wanted);
     const open = new Map<Bytes, Folder>();
     for (const child of old.children) {
       if (child.kind === 'folder' && child.isOpen) open.set(child.path, child);
@@ -154,6 +163,7 @@ export class Tree {
       limit: LIMIT_MIN,
       partial: null,
       reading: null,
+      revision: 0,
       hasFailed: false,
     };
   }
@@ -161,7 +171,8 @@ export class Tree {
   async #readPage(folder: Folder): Promise<void> {
     const [span, ...others] = folder.rest;
     if (span === undefined) return;
-    const { keys, count } = await this.#read(span, folder.limit);
+    const { keys, count, revision } = await this.#read(span, folder.limit);
+    folder.revision ||= revision;
     if (folder.partial !== null) {
       folder.partial.folder.keys = Math.max(1, folder.partial.upToIt - count);
       folder.partial = null;

@@ -1,11 +1,11 @@
 /** Renders a value as JSON, text or a hex dump, and the diff between two values. */
 
-import { diffLines } from 'diff';
 import { useMemo, useState } from 'preact/hooks';
 import { type Bytes, textOf } from './bytes.ts';
+import { hunksOf } from './difference.ts';
 import { indented, tokensOf } from './json.ts';
 
-export type Form = 'json' | 'text' | 'bytes';
+type Form = 'json' | 'text' | 'bytes';
 
 /** Limit: the characters rendered until the user clicks "Show all". */
 const SHOWN_MAX = 64 * 1024;
@@ -13,11 +13,9 @@ const SHOWN_MAX = 64 * 1024;
 const JSON_MAX = 256 * 1024;
 const BYTES_PER_LINE = 16;
 const HEX_BYTES_MAX = 4096;
-/** Limit: the changed lines in a diff. Beyond it, only the new value is shown. */
-const EDITS_MAX = 2000;
 
 /** Returns the formats in which the value can be shown, most readable first. */
-export function formsOf(value: Bytes): readonly Form[] {
+function formsOf(value: Bytes): readonly Form[] {
   const text = textOf(value);
   if (text === null) return ['bytes'];
   return text.length > JSON_MAX || indented(text) === null
@@ -25,7 +23,28 @@ export function formsOf(value: Bytes): readonly Form[] {
     : ['json', 'text', 'bytes'];
 }
 
-export function Value({ value, form }: { value: Bytes; form: Form }) {
+/** Shows a value, with a choice of its formats. */
+export function Forms({ value }: { value: Bytes }) {
+  const forms = useMemo(() => formsOf(value), [value]);
+  const [wanted, setWanted] = useState<Form | null>(null);
+  const form = wanted !== null && forms.includes(wanted) ? wanted : (forms[0] ?? 'text');
+  return (
+    <>
+      {forms.length > 1 && (
+        <nav class="forms" aria-label="Format">
+          {forms.map((one) => (
+            <button type="button" aria-pressed={one === form} onClick={() => setWanted(one)}>
+              {one}
+            </button>
+          ))}
+        </nav>
+      )}
+      <Value value={value} form={form} />
+    </>
+  );
+}
+
+function Value({ value, form }: { value: Bytes; form: Form }) {
   const [isWhole, setWhole] = useState(false);
   const whole = useMemo(() => (form === 'bytes' ? value : readable(value, form)), [value, form]);
   const max = form === 'bytes' ? HEX_BYTES_MAX : SHOWN_MAX;
@@ -55,42 +74,43 @@ function Json({ text }: { text: string }) {
   );
 }
 
-export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
-  const form = formsOf(before)[0] === formsOf(after)[0] ? formsOf(after)[0] : 'text';
-  const [a, b] = [before, after].map((value) => `${readable(value, form ?? 'text')}\n`);
-  const parts = useMemo(() => diffLines(a ?? '', b ?? '', { maxEditLength: EDITS_MAX }), [a, b]);
-  if (parts === undefined) return <Value value={after} form={form ?? 'text'} />;
-  return (
-    <pre class="value">
-      {parts.map(({ value, added = false, removed = false }) => {
-        if (!added && !removed) return <Unchanged lines={value} />;
-        const mark = added ? '+ ' : '− ';
-        const lines = value.slice(0, SHOWN_MAX).replace(/^(?=.|\n)/gm, mark);
-        return added ? <ins>{lines}</ins> : <del>{lines}</del>;
-      })}
-    </pre>
-  );
-}
-
-const CONTEXT_LINES = 3;
-
-/** Renders the unchanged lines of a diff, collapsing the middle of a long run. */
-function Unchanged({ lines }: { lines: string }) {
-  const all = lines.split('\n').slice(0, -1);
-  const hidden = all.length - 2 * CONTEXT_LINES;
-  const text = (some: readonly string[]) => some.map((line) => `  ${line}\n`).join('');
-  if (hidden <= 1) return <>{text(all)}</>;
+/** Null stands for a key that does not exist. */
+export function Difference({ before, after }: Record<'before' | 'after', Bytes | null>) {
+  const [isWhole, setWhole] = useState(false);
+  const hunks = useMemo(() => hunksOf(...comparable(before, after)), [before, after]);
   return (
     <>
-      {text(all.slice(0, CONTEXT_LINES))}
-      <span class="dim">{`  ⋯ ${hidden} lines\n`}</span>
-      {text(all.slice(-CONTEXT_LINES))}
+      {before === after && <p class="dim">The value did not change.</p>}
+      <pre class="value">
+        {hunks.map(({ kind, text }) => {
+          const part =
+            isWhole || text.length <= SHOWN_MAX ? text : `${text.slice(0, SHOWN_MAX)}…\n`;
+          return kind === 'same' ? part : kind === 'added' ? <ins>{part}</ins> : <del>{part}</del>;
+        })}
+      </pre>
+      {!isWhole && hunks.some(({ text }) => text.length > SHOWN_MAX) && (
+        <button type="button" onClick={() => setWhole(true)}>
+          Show the whole difference
+        </button>
+      )}
     </>
   );
 }
 
+/** Renders both values in their most readable common format that does not hide the change. */
+function comparable(before: Bytes | null, after: Bytes | null): [string | null, string | null] {
+  const values = [before, after].filter((value) => value !== null);
+  const [one = [], other = one] = values.map(formsOf);
+  for (const form of one.filter((each) => other.includes(each))) {
+    const [a = null, b = null] = [before, after].map((value) => value && readable(value, form));
+    if (a !== b) return [a, b];
+  }
+  const same = after && readable(after, one[0] ?? 'text');
+  return [same, same];
+}
+
 function readable(value: Bytes, form: Form): string {
-  const text = textOf(value);
+  const text = form === 'bytes' ? null : textOf(value);
   if (text === null) return hexOf(value);
   return form === 'json' ? (indented(text) ?? text) : text;
 }

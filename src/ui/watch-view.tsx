@@ -1,17 +1,10 @@
 /** The watch view: a live list of events, newest first. */
 
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, shown, spanOf, within } from './bytes.ts';
-import type { Change, Gateway } from './gateway.ts';
-import { ErrorMessage, useQuery } from './parts.tsx';
-
-/** Limit: the number of events kept. */
-const CHANGES_MAX = 300;
-const VALUE_SHOWN_MAX = 200;
-
-interface TimedChange extends Change {
-  readonly time: string;
-}
+import { type Entry, Feed } from './feed.ts';
+import type { Gateway } from './gateway.ts';
+import { type Ask, Progress, useQuery } from './query.tsx';
 
 interface WatchViewProps {
   readonly gateway: Gateway;
@@ -19,10 +12,9 @@ interface WatchViewProps {
 }
 
 export function WatchView({ gateway, onSelect }: WatchViewProps) {
-  const { data: spans, errorText } = useQuery(() => gateway.readable(), gateway);
+  const spans = useQuery(() => gateway.readable(), gateway);
   const [prefix, setPrefix] = useState('');
   const [isPaused, setPaused] = useState(false);
-  const watched = within(spans ?? [], spanOf(bytesOf(prefix)));
   return (
     <section class="pane wide" aria-label="Watch">
       <header>
@@ -39,12 +31,13 @@ export function WatchView({ gateway, onSelect }: WatchViewProps) {
           {isPaused ? 'Resume' : 'Pause'}
         </button>
       </header>
-      <ErrorMessage text={errorText} />
-      {spans !== null && (
+      {spans.data === null ? (
+        <Progress of={spans} />
+      ) : (
         <Changes
           key={prefix}
           gateway={gateway}
-          spans={watched}
+          spans={within(spans.data, spanOf(bytesOf(prefix)))}
           isPaused={isPaused}
           onSelect={onSelect}
         />
@@ -58,65 +51,76 @@ interface ChangesProps extends WatchViewProps {
   readonly isPaused: boolean;
 }
 
-function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
-  const [shownOnes, setShown] = useState<readonly TimedChange[]>([]);
-  const [trouble, setErrorText] = useState<string | null>(null);
-  const [isWatching, setWatching] = useState(spans.length === 0);
-  const latest = useRef<readonly TimedChange[]>([]);
-  const paused = useRef(isPaused);
-  useEffect(() => {
-    paused.current = isPaused;
-    if (!isPaused) setShown(latest.current);
-  }, [isPaused]);
-  useEffect(() => {
+/** Shows the entries once every range is watched, and at most once per frame. */
+function followAll(feed: Feed, spans: readonly Span[]): Ask<readonly Entry[]> {
+  return async (show, signal) => {
+    const pending = new Set(spans);
     let frame = 0;
     const draw = (): void => {
       frame = 0;
-      if (!paused.current) setShown(latest.current);
+      show(feed.entries);
     };
-    const changes = (more: readonly Change[]): void => {
-      const time = new Date().toLocaleTimeString();
-      const received = more.slice(-CHANGES_MAX).map((change) => ({ ...change, time }));
-      latest.current = [...received.reverse(), ...latest.current].slice(0, CHANGES_MAX);
-      // Render at most once per frame, however many events arrive.
-      if (frame === 0) frame = requestAnimationFrame(draw);
-    };
-    const pending = new Set(spans);
-    const ends = spans.map((span) => {
-      const created = (): void => {
+    const follow = (span: Span): Promise<never> => {
+      const onChange = (): void => {
         pending.delete(span);
-        setWatching(pending.size === 0);
+        if (pending.size === 0) frame ||= requestAnimationFrame(draw);
       };
-      return gateway.watch(span, 0, { changes, created, onError: setErrorText });
-    });
-    return () => {
-      for (const end of ends) end();
-      cancelAnimationFrame(frame);
+      return feed.follow(span, onChange, signal);
     };
-  }, []);
+    // Entries that await their frame must not be hidden by a failure.
+    await Promise.all(spans.map(follow)).finally(() => frame !== 0 && draw());
+    return feed.entries;
+  };
+}
+
+function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
+  const [feed] = useState(() => new Feed(gateway));
+  const query = useQuery(followAll(feed, spans), JSON.stringify(spans));
+  const latest = query.data ?? [];
+  const atPause = useMemo(() => latest, [isPaused]);
+  const entries = isPaused ? atPause : latest;
+  const waiting = (latest[0]?.id ?? -1) - (entries[0]?.id ?? -1);
+  const dropped = entries.at(-1)?.id ?? 0;
+  const isWaiting = query.data?.length === 0 && query.errorText === null && spans.length > 0;
   return (
     <>
-      <ErrorMessage text={trouble} />
-      {shownOnes.length === 0 && (
-        <p class="empty">{isWatching ? 'Waiting for a change.' : 'Connecting…'}</p>
-      )}
+      <Progress of={query} />
+      {spans.length === 0 && <p class="empty">You do not have permission to read these keys.</p>}
+      {isWaiting && <p class="empty">Waiting for a change.</p>}
+      {waiting > 0 && <p class="dim">{waiting.toLocaleString()} more since the pause.</p>}
       <ol class="changes" aria-live="off">
-        {shownOnes.map(({ kind, at, time }) => (
-          <li key={`${at.revision} ${at.key}`}>
-            <span class="dim" title={`revision ${at.revision}`}>
-              {time}
-            </span>
-            <button type="button" class="link" onClick={() => onSelect(at.key)}>
-              {shown(at.key)}
-            </button>
-            {kind === 'delete' ? (
-              <span class="gone">deleted</span>
-            ) : (
-              <code>{shown(at.value.slice(0, VALUE_SHOWN_MAX))}</code>
-            )}
-          </li>
+        {entries.map((entry) => (
+          <Row key={entry.id} entry={entry} onSelect={onSelect} />
         ))}
       </ol>
+      {dropped > 0 && (
+        <p class="trouble">
+          The list keeps the last {entries.length} entries, and has dropped{' '}
+          {dropped.toLocaleString()}.
+        </p>
+      )}
     </>
+  );
+}
+
+function Row({ entry, onSelect }: Pick<WatchViewProps, 'onSelect'> & { entry: Entry }) {
+  if (!('key' in entry)) {
+    return (
+      <li>
+        <span class="dim">{entry.time}</span>
+        <span class={`note ${entry.kind === 'gap' ? 'bad' : 'dim'}`}>{entry.text}</span>
+      </li>
+    );
+  }
+  return (
+    <li>
+      <span class="dim" title={`revision ${entry.revision}`}>
+        {entry.time}
+      </span>
+      <button type="button" class="link" onClick={() => onSelect(entry.key)}>
+        {shown(entry.key)}
+      </button>
+      {entry.kind === 'delete' ? <span class="gone">deleted</span> : <code>{entry.text}</code>}
+    </li>
   );
 }

@@ -5,6 +5,7 @@ import {
   type BrowserContext,
   type BrowserContextOptions,
   chromium,
+  type Locator,
   type Page,
 } from 'playwright-core';
 import { connect, type EtcdClient } from '../../src/client/client.ts';
@@ -18,20 +19,33 @@ export function launch(args: string[] = []): Promise<Browser> {
   return chromium.launch({ executablePath: CHROMIUM, args });
 }
 
+export function button(page: Page, name: string): Locator {
+  return page.getByRole('button', { name, exact: true });
+}
+
+export async function login(page: Page, user: string, password = `${user}'s`): Promise<void> {
+  await page.getByLabel('User').fill(user);
+  await page.getByLabel('Password').fill(password);
+  await page.getByLabel('Password').press('Enter');
+}
+
 export interface Shown {
   readonly url: string;
   readonly client: EtcdClient;
   /** A browser window of its own; `at` is what follows the `#`. */
   open(at?: string, how?: BrowserContextOptions): Promise<Page>;
+  /** Kills the member, and starts an empty one on its port. */
+  replace(): Promise<void>;
   /** Closes the windows. Rejects when one has met an error. */
   closeWindows(): Promise<void>;
   /** Also ends the member. */
   close(): Promise<void>;
 }
 
-export async function show(browser: Browser): Promise<Shown> {
+/** `flags` are for `dev`. */
+export async function show(browser: Browser, flags: readonly string[] = []): Promise<Shown> {
   const etcd = [process.execPath, '--no-warnings', 'dist/etcd.js'];
-  const program = new Program([...etcd, 'dev', '--port=0']);
+  let program = new Program([...etcd, 'dev', '--port=0', ...flags]);
   await program.saw('/ui/\n');
   const [, url = ''] = /(http:\S+)\/ui\//.exec(program.output) ?? [];
   const client = connect(url);
@@ -51,6 +65,11 @@ export async function show(browser: Browser): Promise<Shown> {
       page.on('pageerror', (error) => errors.push(String(error)));
       await page.goto(`${url}/ui/#${at}`);
       return page;
+    },
+    async replace() {
+      await program.close();
+      program = new Program([...etcd, 'dev', `--port=${new URL(url).port}`, ...flags]);
+      await program.saw('/ui/\n');
     },
     closeWindows,
     async close() {

@@ -89,6 +89,23 @@ it('the web UI loads without a quorum, names the missing members, and shows keys
   await expectAlerts(page, []);
 });
 
+it('the web UI loads a key that was opened without a quorum once the quorum is back', async () => {
+  await using cluster = await built.startCluster(3, { extUi: true, seed: { kept: 'its value' } });
+  const page = await open(cluster.member('m1').clientUrls[0]);
+  await page.getByRole('link', { name: 'keys' }).click();
+  await page.getByRole('treeitem').waitFor();
+  await cluster.crash('m2');
+  await cluster.crash('m3');
+  await expectAlerts(page, [NO_QUORUM]);
+  const failure = page.waitForResponse((one) => one.url().endsWith('/kv/range') && !one.ok());
+  await page.getByRole('treeitem').click();
+  await page.getByLabel('Key', { exact: true }).getByText('Loading…').waitFor();
+  await failure;
+  await cluster.restart('m2');
+  await page.locator('.value', { hasText: 'its value' }).waitFor();
+  expect(await cluster.member('m1').client.get('kept')).toBe('its value');
+});
+
 it('without a quorum, the web UI keeps a user logged in, and explains that a new login needs a quorum', async () => {
   await using cluster = await built.startCluster(3, { extUi: true, auth: true });
   await cluster.client.auth.addUser('app', 'secret');
@@ -117,7 +134,7 @@ it('the web UI shows one error and no leader while the member that serves it is 
   await expect.poll(roles, { timeout: 30_000 }).toEqual(['unknown', 'unknown', 'unreachable']);
   expect(await page.locator('.state').textContent()).toBe('unreachable');
   await page.getByRole('link', { name: 'keys' }).click();
-  await page.getByRole('button', { name: 'Try again' }).waitFor();
+  await page.getByText('failed to load').waitFor();
   await expectAlerts(page, ['cannot reach the member']);
 
   // A failed save still has its own message.

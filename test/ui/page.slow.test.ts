@@ -1,10 +1,10 @@
 // The web UI with a mouse, with only a keyboard, on a phone, with and without permissions, and with
 // keys and values that attempt script injection.
-import type { Browser, Page, Request, Route, WebSocketRoute } from 'playwright-core';
+import type { Browser, Request, Route, WebSocketRoute } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { connect } from '../../src/client/client.ts';
 import { AlarmAction, AlarmType } from '../../src/codec/gen/etcdserverpb.ts';
-import { launch, PHONE, type Shown, show } from './browser.ts';
+import { launch, login, PHONE, type Shown, show } from './browser.ts';
 
 let browser: Browser;
 let shown: Shown;
@@ -97,7 +97,6 @@ it('the web UI does not silently overwrite a concurrent change', async () => {
   await page.getByText('not saved').waitFor();
   expect(await client.get('shared')).toBe('theirs, later');
   await page.getByRole('button', { name: 'Overwrite' }).click();
-  await page.getByRole('button', { name: 'Save' }).click();
   await expect.poll(() => client.get('shared')).toBe('mine');
 
   await page.getByRole('button', { name: 'Delete' }).click();
@@ -221,12 +220,6 @@ describe('with auth enabled, the web UI', () => {
   afterEach(() => guarded.closeWindows());
   afterAll(() => guarded.close());
 
-  async function login(page: Page, user: string, password = `${user}'s`): Promise<void> {
-    await page.getByLabel('User').fill(user);
-    await page.getByLabel('Password').fill(password);
-    await page.getByLabel('Password').press('Enter');
-  }
-
   it('shows only the keys that the user may read', async () => {
     const page = await guarded.open();
     // The page keeps polling. A body cannot be read once its window has closed, so the test stops
@@ -263,11 +256,11 @@ describe('with auth enabled, the web UI', () => {
     const page = await guarded.open();
     await page.goto('about:blank');
     const held: Route[] = [];
-    await page.route('**/maintenance/alarm', (route) => void held.push(route));
+    await page.route('**/maintenance/status', (route) => void held.push(route));
     await page.goto(`${guarded.url}/ui/`);
     await login(page, 'root');
     await page.getByRole('button', { name: 'Log out root' }).waitFor();
-    const refusal = page.waitForResponse('**/maintenance/alarm');
+    const refusal = page.waitForResponse('**/maintenance/status');
     await held[0]?.continue();
     expect(await (await refusal).text()).toContain('user name is empty');
     await page.getByRole('link', { name: 'watch' }).click();

@@ -1,0 +1,278 @@
+// What the web UI shows is complete and current, or it says what is missing.
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Page, WebSocketRoute } from 'playwright-core';
+import { afterAll, afterEach, expect, it, onTestFinished } from 'vitest';
+import { connect } from '../../src/client/client.ts';
+import { op } from '../../src/client/kv/txn.ts';
+import { Server } from '../support/server.ts';
+import { button, launch, login, show } from './browser.ts';
+
+const browser = await launch();
+const shown = await show(browser);
+const { client } = shown;
+afterAll(async () => {
+  await shown.close();
+  await browser.close();
+});
+afterEach(async () => {
+  await shown.closeWindows();
+  await client.delete({ prefix: '' });
+});
+
+/** The rows of the Watch tab without their times, newest first. */
+function expectRows(page: Page, rows: readonly unknown[]): Promise<void> {
+  const texts = () => page.locator('.changes li > :nth-child(2)').allTextContents();
+  return expect.poll(texts).toEqual(rows);
+}
+
+/** Opens the Watch tab behind a link that the test can cut. */
+async function openWatch() {
+  const page = await shown.open('leases');
+  const sockets: WebSocketRoute[] = [];
+  let isCut = false;
+  await page.routeWebSocket('**/v3/watch', (socket) => {
+    if (isCut) return void socket.close();
+    sockets.push(socket);
+    socket.connectToServer();
+  });
+  await page.reload();
+  await page.getByRole('link', { name: 'watch' }).click();
+  await page.getByText('Waiting for a change.').waitFor();
+  const whileCut = async (work: () => Promise<unknown>): Promise<void> => {
+    isCut = true;
+    await page.route('**/kv/range', (route) => route.abort());
+    for (const socket of sockets.splice(0)) await socket.close();
+    await work();
+    await page.unroute('**/kv/range');
+    isCut = false;
+  };
+  return { page, whileCut };
+}
+
+it('the Watch tab and an open key go on after a SIGTERM and a restart', async () => {
+  const server = await Server.start({ flags: ['--ext-ui'] });
+  onTestFinished(() => server.close());
+  const own = connect(server.url);
+  onTestFinished(() => own.close());
+  const context = await browser.newContext();
+  onTestFinished(() => context.close());
+  const [watch, key] = [await context.newPage(), await context.newPage()];
+  await watch.goto(`${server.url}/ui/#watch`);
+  await watch.getByText('Waiting for a change.').waitFor();
+  await own.put('k', 'before');
+  await key.goto(`${server.url}/ui/#keys/k`);
+  await key.locator('.value', { hasText: 'before' }).waitFor();
+  await expectRows(watch, ['k']);
+  await server.stop();
+  await server.start();
+  await own.put('k', 'after');
+  await key.locator('.value', { hasText: 'after' }).waitFor();
+  await expectRows(watch, ['k', 'k']);
+  await expect.poll(() => watch.getByRole('alert').count()).toBe(0);
+});
+
+it('the Watch tab marks a gap after a compaction, and none after a plain reconnection', async () => {
+  const { page, whileCut } = await openWatch();
+  await client.put('a', '');
+  await expectRows(page, ['a']);
+  await whileCut(() => client.put('b', ''));
+  await expectRows(page, ['b', 'a']);
+  await whileCut(async () => {
+    await client.put('lost', '');
+    await client.compact((await client.put('c', '')).revision);
+  });
+  const gap = expect.stringMatching(/^Changes may be missing: revisions .* were compacted/);
+  await expectRows(page, ['c', gap, expect.stringContaining('Reconnected'), 'b', 'a']);
+});
+
+it('the Watch tab marks a gap after dev was killed, whether the new store is behind or ahead', async () => {
+  const { page, whileCut } = await openWatch();
+  const gap = expect.stringContaining('Changes may be missing: the store was replaced');
+  await client.put('other', '');
+  await client.put('a', '');
+  await expectRows(page, ['a', 'other']);
+  await shown.replace();
+  await expectRows(page, [gap, 'a', 'other']);
+  await client.put('b', '');
+  await expectRows(page, ['b', gap, 'a', 'other']);
+  await whileCut(async () => {
+    await shown.replace();
+    for (const key of ['x', 'y', 'z']) await client.put(key, '');
+  });
+  await expectRows(page, [gap, 'b', gap, 'a', 'other']);
+});
+
+it('the Watch tab says how many changes a pause has dropped, and shows long text as text', async () => {
+  const page = await shown.open('watch');
+  await page.getByText('Waiting for a change.').waitFor();
+  await client.put('text', '你'.repeat(1000));
+  await expect.poll(() => page.locator('.changes code').textContent()).toMatch(/^你{100,}…$/);
+  await button(page, 'Pause').click();
+  for (let i = 0; i < 4; i++) {
+    const puts = Array.from({ length: 100 }, (_, j) => op.put(`${i}/${j}`, ''));
+    const txn = client.txn().do(...puts);
+    await txn.commit();
+  }
+  await page.getByText('400 more since the pause.').waitFor();
+  expect(await page.getByText('has dropped').count()).toBe(0);
+  await button(page, 'Resume').click();
+  await page.getByText('keeps the last 300 entries, and has dropped 101.').waitFor();
+});
+
+async function openHistory(key: string): Promise<Page> {
+  const page = await shown.open(`keys/${key}`);
+  await button(page, 'History').click();
+  return page;
+}
+
+function expectDifference(page: Page, removed: unknown[], added: unknown[]): Promise<void> {
+  const texts = () => Promise.all(['del', 'ins'].map((tag) => page.locator(tag).allTextContents()));
+  return expect.poll(texts).toEqual([removed, added]);
+}
+
+it('History has the version that a compaction kept, and does not show it as new', async () => {
+  await client.put('k', 'compacted');
+  const kept = await client.put('k', 'kept');
+  await client.compact((await client.put('other', '')).revision);
+  await client.put('k', 'latest');
+  const page = await openHistory('k');
+  await expectDifference(page, ['− kept\n'], ['+ latest\n']);
+  await page.getByText('Any earlier versions were compacted').waitFor();
+  expect(await page.locator('.versions li').count()).toBe(2);
+  await page.getByRole('button', { name: `revision ${kept.revision} ` }).click();
+  await expectDifference(page, [], []);
+  expect(await page.locator('.value').textContent()).toBe('kept');
+});
+
+it('History shows the real difference of values with CRLF, and of long ones', async () => {
+  await client.put('k', 'a\r\nb\r\n');
+  await client.put('k', 'a\r\nc\r\n');
+  const page = await openHistory('k');
+  await expectDifference(page, ['− b␍\n'], ['+ c␍\n']);
+  await client.put('k', '[1]\r\n');
+  await client.put('k', '[1]\n');
+  await expectDifference(page, ['− [1]␍\n'], ['+ [1]\n']);
+
+  const long = 'x'.repeat(100_000);
+  await client.put('k', `${long}old${long}`);
+  await client.put('k', `${long}new${long}`);
+  const around = (word: string) => expect.stringMatching(`^. ⋯.*⋯x{200}${word}x{200}⋯.*⋯\n$`);
+  await expectDifference(page, [around('old')], [around('new')]);
+  const other = `${'y'.repeat(100_000)}end`;
+  await client.put('k', other);
+  await button(page, 'Show the whole difference').click();
+  expect(await page.locator('ins').textContent()).toBe(`+ ${other}\n`);
+});
+
+it('the Leases tab reaches every lease, and shows IDs as etcdctl does', async () => {
+  const ids = Array.from({ length: 101 }, (_, i) => BigInt(i + 1));
+  await Promise.all(ids.map((id) => client.rpc.leaseGrant({ id, ttl: 600 })));
+  const page = await shown.open('leases');
+  await page.getByText('1 to 100 of 101 leases').waitFor();
+  await button(page, 'Next').click();
+  await expect.poll(() => page.locator('td code').allTextContents()).toEqual(['0000000000000065']);
+  await button(page, 'Revoke').click();
+  await button(page, 'Revoke').click();
+  await page.getByText('0000000000000001').waitFor();
+  expect((await client.rpc.leaseTimeToLive({ id: 101n })).ttl).toBe(-1);
+});
+
+it('a search without results says so, and an idle tab adds no Raft entry', async () => {
+  await client.put('k', 'v');
+  const page = await shown.open('keys/k');
+  await page.getByLabel('Key prefix').fill('nothing');
+  await page.getByText('There are no keys with the prefix nothing.').waitFor();
+  await page.getByText('healthy').waitFor();
+  const { raftIndex } = await client.rpc.status();
+  for (let i = 0; i < 3; i++) await page.waitForResponse('**/maintenance/status');
+  expect((await client.rpc.status()).raftIndex).toBe(raftIndex);
+});
+
+/** Starts a member with auth, on which `app` may read `seen/`, and read and write `own/`. */
+async function guardedMember(flags: readonly string[] = []) {
+  const guarded = await show(browser, ['--bcrypt-cost=4', ...flags]);
+  onTestFinished(() => guarded.close());
+  const { auth } = guarded.client;
+  for (const name of ['root', 'app']) {
+    await auth.addUser(name, `${name}'s`);
+    await auth.addRole(name);
+    await auth.grantRole(name, name);
+  }
+  await auth.grantPermission('app', 'read', { prefix: 'seen/' });
+  await auth.grantPermission('app', 'readwrite', { prefix: 'own/' });
+  await auth.enable();
+  const root = connect(guarded.url, { username: 'root', password: "root's" });
+  onTestFinished(() => root.close());
+  await root.put('own/k', 'first');
+  const open = async (at: string): Promise<Page> => {
+    const page = await guarded.open(at);
+    await login(page, 'app');
+    return page;
+  };
+  return { root, open };
+}
+
+it('a revocation without permission shows the refusal, and so does a revoked prefix', async () => {
+  const { root, open } = await guardedMember();
+  await root.put('seen/k', 'leased', { lease: await root.lease(600) });
+  const page = await open('leases');
+  await button(page, 'Revoke').click();
+  await button(page, 'Revoke').click();
+  await page.getByRole('row').getByText('permission denied').waitFor();
+  expect(await root.get('seen/k')).toBe('leased');
+
+  await page.getByRole('link', { name: 'watch' }).click();
+  await page.getByText('Waiting for a change.').waitFor();
+  await root.auth.revokePermission('app', { prefix: 'seen/' });
+  await root.put('seen/k', 'secret');
+  await page.getByText('permission denied').waitFor();
+  await root.put('own/k', 'second');
+  await button(page, 'Try again').click();
+  await page.getByText('second').waitFor();
+  await expect.poll(() => page.getByRole('alert').count()).toBe(0);
+
+  await page.getByRole('link', { name: 'keys' }).click();
+  await page.getByRole('treeitem', { name: 'own/' }).waitFor();
+  await root.auth.revokePermission('app', { prefix: 'own/' });
+  await page.getByRole('treeitem', { name: 'own/' }).click();
+  await page.getByText('permission denied').waitFor();
+  await button(page, 'Try again').click();
+  await page.getByText('You do not have permission to read any keys.').waitFor();
+});
+
+it('an outdated JWT leads to a login, which keeps a draft for the same user only', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'ui-jwt-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const key = join(directory, 'key');
+  await writeFile(key, 'k'.repeat(64));
+  const { root, open } = await guardedMember([
+    `--auth-token=jwt,sign-method=HS256,priv-key=${key}`,
+  ]);
+  const page = await open(`keys/${encodeURIComponent('own/k')}`);
+  const saveWithOldToken = async (text: string): Promise<void> => {
+    await button(page, 'Edit').click();
+    await page.locator('textarea').fill(text);
+    await root.auth.grantPermission('app', 'read', text);
+    await page.locator('textarea').dispatchEvent('keydown', { key: 'Enter', ctrlKey: true });
+    await page.getByText('Log in again to continue your unsaved edit.').waitFor();
+  };
+  await saveWithOldToken('second');
+  expect(await root.get('own/k')).toBe('first');
+  await login(page, 'app');
+  await button(page, 'Save').click();
+  await page.locator('.value', { hasText: 'second' }).waitFor();
+  expect(await root.get('own/k')).toBe('second');
+
+  await saveWithOldToken('third');
+  await login(page, 'root');
+  await page.locator('.value', { hasText: 'second' }).waitFor();
+  expect(await page.locator('textarea').count()).toBe(0);
+
+  await page.getByRole('link', { name: 'watch' }).click();
+  await page.getByText('Waiting for a change.').waitFor();
+  await root.auth.addRole('another');
+  await page.getByLabel('Key prefix').fill('own/');
+  await page.getByLabel('Password').waitFor();
+});
