@@ -95,7 +95,7 @@ export interface Call {
 }
 
 /** A lone surrogate in an argument stands for a byte that is not UTF-8. */
-export const ESCAPED_BYTE = /\p{Cs}/u;
+export const ESCAPED_BYTE = /[\udc80-\udcff]/u;
 
 export type Output = Pick<Call, 'out' | 'err'>;
 

@@ -46,7 +46,10 @@ function exact(
   );
 }
 
-/** Trims like Go's strings.TrimSpace. `trim` would also remove U+FEFF, and keep U+0085. */
+/** Go's white space: `\s` with U+0085 and without U+FEFF. `\p{White_Space}` would slow the start. */
+const SPACE = '(?:[^\\S\\ufeff]|\\x85)';
+
+/** Trims like Go's strings.TrimSpace. */
 export function trimSpace(text: string): string {
-  return text.replace(/^\p{White_Space}+|(?<!\p{White_Space})\p{White_Space}+$/gu, '');
+  return text.replace(new RegExp(`^${SPACE}+|(?<!${SPACE})${SPACE}+$`, 'g'), '');
 }
