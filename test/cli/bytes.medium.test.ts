@@ -1,5 +1,8 @@
 // Where etcdctl cannot keep bytes that are not UTF-8, it refuses them. test/compat has the rest.
-import { afterAll, expect, it } from 'vitest';
+import { mkdir, mkdtemp, rm, symlink } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 import { type CtlInput, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
 
@@ -33,6 +36,22 @@ it('etcdctl refuses an argument whose bytes the system has lost, and takes plain
   expect(refused).toMatchObject({ code: 128, err: expect.stringContaining('cannot be read here') });
   expect((await run(['put', utf8('città'), 'v'], { env })).code).toBe(0);
   expect([...(await pairsOf(etcd.client)).keys()]).toEqual([utf8('città')]);
+});
+
+it('etcdctl refuses bytes that npx has replaced, and takes text from it', async () => {
+  const project = await mkdtemp(join(tmpdir(), 'ctl-npx-'));
+  onTestFinished(() => rm(project, { recursive: true }));
+  await mkdir(join(project, 'node_modules/.bin'), { recursive: true });
+  await symlink(process.execPath, join(project, 'node_modules/.bin/ctl-node'));
+  const flags = ['--offline', '--no-update-notifier', `--prefix=${project}`, `--cache=${project}`];
+  const ctl = ['npx', ...flags, 'ctl-node', ...OUR_CTL.slice(1)];
+  const put = (key: string) =>
+    startCtl([...ctl, `--endpoints=${etcd.clientUrls[0]}`, 'put', key, 'v']).ended;
+  const refused = await put('npx/\x80');
+  expect(refused).toMatchObject({ code: 128, err: expect.stringContaining('cannot be read here') });
+  expect((await put(utf8('npx/à'))).code).toBe(0);
+  const keys = [...(await pairsOf(etcd.client)).keys()];
+  expect(keys.filter((key) => key.startsWith('npx/'))).toEqual([utf8('npx/à')]);
 });
 
 it('etcdctl keeps a byte order mark, and bytes between double quotes', async () => {

@@ -7,6 +7,7 @@ import { referenceProgram } from '../support/go-programs.mjs';
 import { Prng } from './random.ts';
 
 const GO_CTL = [await referenceProgram('etcdctl')];
+const SEED = Number(process.env['SEED'] ?? 1);
 /** Among them are characters that end in the bytes A0 and 85, and ones that some trims remove. */
 const CHARACTERS = [...'àР你Åх🏠é\ufeff\ufffd\u0085\u00a0\u3000'].map(utf8);
 
@@ -27,14 +28,14 @@ async function sideOf(ctl: readonly string[]) {
   const [etcd, mirror] = [await startEtcd(), await startEtcd()];
   onTestFinished(async () => void (await Promise.all([etcd.close(), mirror.close()])));
   const flags = [`--endpoints=${etcd.clientUrls[0]}`, '--command-timeout=30s'];
-  const start = (words: readonly string[], input?: CtlInput) =>
-    startCtl([...ctl, ...flags, ...words], input);
+  const start = (words: readonly string[], input?: CtlInput, program = ctl) =>
+    startCtl([...program, ...flags, ...words], input);
   return { client: etcd.client, mirror, start };
 }
 
 it.each([
-  ['non-Latin text', 1, true],
-  ['arbitrary bytes', 2, false],
+  ['non-Latin text', SEED, true],
+  ['arbitrary bytes', SEED + 1, false],
 ])("etcdctl keeps %s as Go's does", async (_name, seed, isText) => {
   const random = new Prng(seed);
   const word = (): string => wordOf(random, isText);
@@ -45,7 +46,7 @@ it.each([
     const what = JSON.stringify([words, input, mine?.err, theirs?.err]);
     if (input?.until === undefined) expect([mine?.code, theirs?.code], what).toEqual([0, 0]);
     const [out, expected] = [mine, theirs].map((one) =>
-      one?.out.replace(/\/[0-9a-f]{8,}\n|^"(ClusterID|MemberID)".*/gm, '\n'),
+      one?.out.replace(/\/[0-9a-f]{8,}\n|^"(ClusterID|MemberID)".*|remaining\(\d+s\)/gm, '\n'),
     );
     expect(out, what).toBe(expected);
     expect(out, what).toContain(input?.until ?? '');
@@ -76,14 +77,30 @@ it.each([
   expect(await both(['get', key])).toBe(`${key}\n${value}\n`);
   await both(['get', folder, `${folder}\xff`, '--hex']);
   await both(['get', folder, '--prefix', '-w=fields']);
+  await both(['get', folder, '--from-key', '--print-value-only']);
+  await both(['get', folder, '--prefix', '--keys-only', '--stream']);
+  // These formats include the member's ID, so both programs read from the same member.
+  for (const format of ['json', 'protobuf']) {
+    const words = ['get', folder, '--prefix', `-w=${format}`];
+    const { out } = await ours.start(words, {}, GO_CTL).ended;
+    expect(await ours.start(words).ended, format).toMatchObject({ code: 0, out });
+  }
   const until = `${value}\n`;
   await both(['watch', '--rev=1', key], { until });
   await both(['watch', '--rev=1'], { until, env: [`ETCDCTL_WATCH_KEY=${key}`] });
+  const range = [`ETCDCTL_WATCH_KEY=${key}`, `ETCDCTL_WATCH_RANGE_END=${key}\x01`];
+  await both(['watch', '--rev=1'], { until, env: range });
+  const printing = ['sh', '-c', 'printf "%s %s done\\n" "$ETCD_WATCH_KEY" "$ETCD_WATCH_VALUE"'];
+  await both(['watch', '--rev=1', key, '--', ...printing], { until: '" done\n' });
   await both(['watch', '-i'], { until, stdin: `watch ${key} --rev=1\n` });
   await both(['role', 'add', utf8('роль')]);
   await both(['role', 'grant-permission', utf8('роль'), 'read', folder, key]);
   await both(['role', 'get', utf8('роль')]);
   await both(['role', 'revoke-permission', utf8('роль'), folder, key]);
+  const leased = `leased/${word()}`;
+  for (const { client } of sides) await client.rpc.leaseGrant({ id: 7n, ttl: 600 });
+  await both(['put', leased, word(), '--lease=7']);
+  expect(await both(['lease', 'timetolive', '7', '--keys'])).toContain(leased);
   await both(['lock', word()], { until: '\n\n' });
   await both(['elect', word(), value], { until });
 

@@ -37,8 +37,11 @@ function exact(
   if (!text.includes('\ufffd')) return text;
   const all = process.platform === 'linux' ? readFileSync(`/proc/self/${file}`, 'latin1') : '';
   const original = (find(all.split('\0').slice(0, -1)) ?? '') as Key;
+  const word = keyTextOf(original);
+  // npx, npm, pnpm and Yarn run on Node too, so they replace the bytes before they pass them on.
+  const mayBeReplaced = 'npm_execpath' in process.env && word.includes('\ufffd');
   // Node's option --title overwrites the arguments.
-  if (bytesFromKey(original).toString() === text) return keyTextOf(original);
+  if (!mayBeReplaced && bytesFromKey(original).toString() === text) return word;
   throw new CommandError(
     Exit.BAD_ARGS,
     'an argument or variable is not UTF-8 or contains U+FFFD, and its bytes cannot be read here; ' +
