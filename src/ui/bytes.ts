@@ -9,6 +9,7 @@ const TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const ASCII = /^[\t\n\r -~]*$/;
 /** Matches characters that are invisible or that change how others are rendered. */
 const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
+const SHORT_ESCAPES: Readonly<Record<string, string>> = { '\t': '\\t', '\n': '\\n', '\r': '\\r' };
 
 export function bytesOf(text: string): Bytes {
   if (ASCII.test(text)) return text;
@@ -47,6 +48,8 @@ function mustEscape(character: string, text: string | null): boolean {
 }
 
 function escaped(character: string): string {
+  const short = SHORT_ESCAPES[character];
+  if (short !== undefined) return short;
   const code = character.codePointAt(0) ?? 0;
   return code < 0x100 ? `\\x${code.toString(16).padStart(2, '0')}` : `\\u{${code.toString(16)}}`;
 }

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Page, WebSocketRoute } from 'playwright-core';
 import { afterAll, afterEach, expect, it, onTestFinished } from 'vitest';
-import { connect } from '../../src/client/client.ts';
+import { connect, type EtcdClient } from '../../src/client/client.ts';
 import { op } from '../../src/client/kv/txn.ts';
 import { Server } from '../support/server.ts';
 import { button, launch, login, show } from './browser.ts';
@@ -25,6 +25,17 @@ afterEach(async () => {
 function expectRows(page: Page, rows: readonly unknown[]): Promise<void> {
   const texts = () => page.locator('.changes li > :nth-child(2)').allTextContents();
   return expect.poll(texts).toEqual(rows);
+}
+
+/** Checks that the Watch tab shows for each put the value that the store has at its revision. */
+async function expectStoredValues(page: Page, store: EtcdClient, count: number): Promise<void> {
+  const rows = await page.locator('.changes li:has(code)').all();
+  expect(rows.length).toBeGreaterThanOrEqual(count);
+  for (const row of rows.slice(0, count)) {
+    const revision = Number((await row.getByTitle('revision').getAttribute('title'))?.slice(9));
+    const stored = await store.get(await row.getByRole('button').innerText(), { revision });
+    expect(await row.locator('code').textContent()).toBe(stored);
+  }
 }
 
 /** Opens the Watch tab behind a link that the test can cut. */
@@ -70,6 +81,8 @@ it('the Watch tab and an open key go on after a SIGTERM and a restart', async ()
   await own.put('k', 'after');
   await key.locator('.value', { hasText: 'after' }).waitFor();
   await expectRows(watch, ['k', 'k']);
+  await expectStoredValues(watch, own, 2);
+  expect(await key.locator('.value').textContent()).toBe(await own.get('k'));
   await expect.poll(() => watch.getByRole('alert').count()).toBe(0);
 });
 
@@ -81,10 +94,11 @@ it('the Watch tab marks a gap after a compaction, and none after a plain reconne
   await expectRows(page, ['b', 'a']);
   await whileCut(async () => {
     await client.put('lost', '');
-    await client.compact((await client.put('c', '')).revision);
+    await client.compact((await client.put('c', 'kept')).revision);
   });
   const gap = expect.stringMatching(/^Changes may be missing: revisions .* were compacted/);
   await expectRows(page, ['c', gap, expect.stringContaining('Reconnected'), 'b', 'a']);
+  await expectStoredValues(page, client, 1);
 });
 
 it('the Watch tab marks a gap after dev was killed, whether the new store is behind or ahead', async () => {
@@ -95,8 +109,9 @@ it('the Watch tab marks a gap after dev was killed, whether the new store is beh
   await expectRows(page, ['a', 'other']);
   await shown.replace();
   await expectRows(page, [gap, 'a', 'other']);
-  await client.put('b', '');
+  await client.put('b', 'new');
   await expectRows(page, ['b', gap, 'a', 'other']);
+  await expectStoredValues(page, client, 1);
   await whileCut(async () => {
     await shown.replace();
     for (const key of ['x', 'y', 'z']) await client.put(key, '');
@@ -109,9 +124,11 @@ it('the Watch tab says how many changes a pause has dropped, and shows long text
   await page.getByText('Waiting for a change.').waitFor();
   await client.put('text', '你'.repeat(1000));
   await expect.poll(() => page.locator('.changes code').textContent()).toMatch(/^你{100,}…$/);
+  const start = (await page.locator('.changes code').innerText()).slice(0, -1);
+  expect((await client.get('text'))?.slice(0, start.length)).toBe(start);
   await button(page, 'Pause').click();
   for (let i = 0; i < 4; i++) {
-    const puts = Array.from({ length: 100 }, (_, j) => op.put(`${i}/${j}`, ''));
+    const puts = Array.from({ length: 100 }, (_, j) => op.put(`${i}/${j}`, `${j}`));
     const txn = client.txn().do(...puts);
     await txn.commit();
   }
@@ -119,6 +136,20 @@ it('the Watch tab says how many changes a pause has dropped, and shows long text
   expect(await page.getByText('has dropped').count()).toBe(0);
   await button(page, 'Resume').click();
   await page.getByText('keeps the last 300 entries, and has dropped 101.').waitFor();
+  expect(await client.count({ prefix: '' })).toBe(300 + 101);
+  await expectStoredValues(page, client, 3);
+});
+
+it('the Watch tab, the heading and the question of Delete show white space as it is stored', async () => {
+  const page = await shown.open('watch');
+  await page.getByText('Waiting for a change.').waitFor();
+  await client.put('a  b', 'à\r\n  \t你');
+  expect(await page.locator('.changes code').innerText()).toBe('à\\r\\n  \\t你');
+  expect(await page.locator('.changes .link').innerText()).toBe('a  b');
+  await page.locator('.changes .link').click();
+  expect(await page.locator('h2').innerText()).toBe('a  b');
+  await button(page, 'Delete').click();
+  expect(await page.locator('.sure').innerText()).toContain('Delete the key a  b?');
 });
 
 async function openHistory(key: string): Promise<Page> {
@@ -135,7 +166,8 @@ function expectDifference(page: Page, removed: unknown[], added: unknown[]): Pro
 it('History has the version that a compaction kept, and does not show it as new', async () => {
   await client.put('k', 'compacted');
   const kept = await client.put('k', 'kept');
-  await client.compact((await client.put('other', '')).revision);
+  const { revision } = await client.put('other', '');
+  await client.compact(revision);
   await client.put('k', 'latest');
   const page = await openHistory('k');
   await expectDifference(page, ['− kept\n'], ['+ latest\n']);
@@ -143,7 +175,8 @@ it('History has the version that a compaction kept, and does not show it as new'
   expect(await page.locator('.versions li').count()).toBe(2);
   await page.getByRole('button', { name: `revision ${kept.revision} ` }).click();
   await expectDifference(page, [], []);
-  expect(await page.locator('.value').textContent()).toBe('kept');
+  const stored = await client.get('k', { revision });
+  expect([await page.locator('.value').textContent(), stored]).toEqual(['kept', 'kept']);
 });
 
 it('History shows the real difference of values with CRLF, and of long ones', async () => {
@@ -151,6 +184,7 @@ it('History shows the real difference of values with CRLF, and of long ones', as
   await client.put('k', 'a\r\nc\r\n');
   const page = await openHistory('k');
   await expectDifference(page, ['− b␍\n'], ['+ c␍\n']);
+  expect(await client.get('k')).toBe('a\r\nc\r\n');
   await client.put('k', '[1]\r\n');
   await client.put('k', '[1]\n');
   await expectDifference(page, ['− [1]␍\n'], ['+ [1]\n']);
@@ -163,7 +197,7 @@ it('History shows the real difference of values with CRLF, and of long ones', as
   const other = `${'y'.repeat(100_000)}end`;
   await client.put('k', other);
   await button(page, 'Show the whole difference').click();
-  expect(await page.locator('ins').textContent()).toBe(`+ ${other}\n`);
+  expect(await page.locator('ins').textContent()).toBe(`+ ${await client.get('k')}\n`);
 });
 
 it('the Leases tab reaches every lease, and shows IDs as etcdctl does', async () => {
@@ -179,15 +213,11 @@ it('the Leases tab reaches every lease, and shows IDs as etcdctl does', async ()
   expect((await client.rpc.leaseTimeToLive({ id: 101n })).ttl).toBe(-1);
 });
 
-it('a search without results says so, and an idle tab adds no Raft entry', async () => {
+it('a search without results says so', async () => {
   await client.put('k', 'v');
   const page = await shown.open('keys/k');
   await page.getByLabel('Key prefix').fill('nothing');
   await page.getByText('There are no keys with the prefix nothing.').waitFor();
-  await page.getByText('healthy').waitFor();
-  const { raftIndex } = await client.rpc.status();
-  for (let i = 0; i < 3; i++) await page.waitForResponse('**/maintenance/status');
-  expect((await client.rpc.status()).raftIndex).toBe(raftIndex);
 });
 
 /** Starts a member with auth, on which `app` may read `seen/`, and read and write `own/`. */
@@ -213,6 +243,47 @@ async function guardedMember(flags: readonly string[] = []) {
   };
   return { root, open };
 }
+
+it('no idle tab adds a Raft entry', async () => {
+  const { root, open } = await guardedMember();
+  await root.put('own/k', 'leased', { lease: await root.lease(600) });
+  const tabs = {
+    [`keys/${encodeURIComponent('own/k')}`]: 'expires in',
+    watch: 'Waiting for a change.',
+    leases: 'own/k',
+    cluster: '(this one)',
+  };
+  const pages: Page[] = [];
+  for (const [at, text] of Object.entries(tabs)) {
+    const page = await open(at);
+    await button(page, 'Log out app').waitFor();
+    await page.getByText(text).waitFor();
+    pages.push(page);
+  }
+  const { raftIndex } = await root.rpc.status();
+  // Five polls of the status take longer than the slowest poll of a tab.
+  for (let i = 0; i < 5; i++) {
+    await Promise.all(pages.map((page) => page.waitForResponse('**/maintenance/status')));
+  }
+  expect((await root.rpc.status()).raftIndex).toBe(raftIndex);
+});
+
+it('an open key shows the refusal once its prefix is revoked, and cannot be saved', async () => {
+  const { root, open } = await guardedMember();
+  const page = await open(`keys/${encodeURIComponent('own/k')}`);
+  await button(page, 'Edit').click();
+  await page.locator('textarea').fill('mine');
+  await root.auth.revokePermission('app', { prefix: 'own/' });
+  await button(page, 'Save').click();
+  await page.locator('.editor').getByText('permission denied').waitFor();
+  expect(await root.get('own/k')).toBe('first');
+  await root.put('own/k', 'secret');
+  await page
+    .getByLabel('Key', { exact: true })
+    .getByRole('button', { name: 'Try again' })
+    .waitFor();
+  expect(await page.locator('textarea').inputValue()).toBe('mine');
+});
 
 it('a revocation without permission shows the refusal, and so does a revoked prefix', async () => {
   const { root, open } = await guardedMember();

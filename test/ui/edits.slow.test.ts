@@ -1,6 +1,7 @@
 // The web UI changes only what the user saw and meant. Each test checks the store itself.
 import type { Page, Route } from 'playwright-core';
 import { afterAll, afterEach, expect, it } from 'vitest';
+import { connect } from '../../src/client/client.ts';
 import { button, launch, show } from './browser.ts';
 
 const browser = await launch();
@@ -78,12 +79,12 @@ it('Delete and Revoke fail if the key or lease has changed since the question', 
 });
 
 it('an edited key whose lease has expired returns only with a TTL that the user gives', async () => {
-  const { id } = await client.rpc.leaseGrant({ ttl: 600 });
-  await client.rpc.put({ key: 'leader', value: Buffer.from('a'), lease: id });
+  await using holder = connect(shown.url);
+  await holder.put('leader', 'a', { lease: await holder.lease(5) });
   const page = await edit('leader');
   await editor(page).fill('b');
-  // An expiry is a revocation by the leader.
-  await client.rpc.leaseRevoke({ id });
+  // A closed client stops renewing its lease, and does not revoke it.
+  await holder.close();
   await page.getByText('The key and its lease are gone.').waitFor();
   expect(await button(page, 'Overwrite').count()).toBe(0);
   await button(page, 'Save').click();
