@@ -57,7 +57,7 @@ it.each([
   const key = folder + word();
   const value = `v${anyBytes(random, 1)}`;
   await both(['put', key, value]);
-  await both(['put', folder + word()], { stdin: anyBytes(random, 0) });
+  await both(['put', `${folder}input/${word()}`], { stdin: anyBytes(random, 0) });
   const puts = Array.from({ length: 60 }, (_, i) => [
     `put ${folder}${i}a${word()} ${word()}`,
     `put '${folder}${i}b ${word()}' '${word()} '`,
