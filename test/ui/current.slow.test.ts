@@ -2,7 +2,7 @@
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Page, WebSocketRoute } from 'playwright-core';
+import type { Locator, Page, WebSocketRoute } from 'playwright-core';
 import { afterAll, afterEach, expect, it, onTestFinished } from 'vitest';
 import { connect, type EtcdClient } from '../../src/client/client.ts';
 import { op } from '../../src/client/kv/txn.ts';
@@ -27,13 +27,18 @@ function expectRows(page: Page, rows: readonly unknown[]): Promise<void> {
   return expect.poll(texts).toEqual(rows);
 }
 
+function rendered(element: Locator): Promise<string> {
+  // biome-ignore lint/performance/useDomNodeTextContent: only this shows what CSS does to spaces.
+  return element.innerText();
+}
+
 /** Checks that the Watch tab shows for each put the value that the store has at its revision. */
 async function expectStoredValues(page: Page, store: EtcdClient, count: number): Promise<void> {
   const rows = await page.locator('.changes li:has(code)').all();
   expect(rows.length).toBeGreaterThanOrEqual(count);
   for (const row of rows.slice(0, count)) {
     const revision = Number((await row.getByTitle('revision').getAttribute('title'))?.slice(9));
-    const stored = await store.get(await row.getByRole('button').innerText(), { revision });
+    const stored = await store.get(await rendered(row.getByRole('button')), { revision });
     expect(await row.locator('code').textContent()).toBe(stored);
   }
 }
@@ -124,7 +129,7 @@ it('the Watch tab says how many changes a pause has dropped, and shows long text
   await page.getByText('Waiting for a change.').waitFor();
   await client.put('text', '你'.repeat(1000));
   await expect.poll(() => page.locator('.changes code').textContent()).toMatch(/^你{100,}…$/);
-  const start = (await page.locator('.changes code').innerText()).slice(0, -1);
+  const start = (await rendered(page.locator('.changes code'))).slice(0, -1);
   expect((await client.get('text'))?.slice(0, start.length)).toBe(start);
   await button(page, 'Pause').click();
   for (let i = 0; i < 4; i++) {
@@ -144,12 +149,12 @@ it('the Watch tab, the heading and the question of Delete show white space as it
   const page = await shown.open('watch');
   await page.getByText('Waiting for a change.').waitFor();
   await client.put('a  b', 'à\r\n  \t你');
-  expect(await page.locator('.changes code').innerText()).toBe('à\\r\\n  \\t你');
-  expect(await page.locator('.changes .link').innerText()).toBe('a  b');
+  expect(await rendered(page.locator('.changes code'))).toBe('à\\r\\n  \\t你');
+  expect(await rendered(page.locator('.changes .link'))).toBe('a  b');
   await page.locator('.changes .link').click();
-  expect(await page.locator('h2').innerText()).toBe('a  b');
+  expect(await rendered(page.locator('h2'))).toBe('a  b');
   await button(page, 'Delete').click();
-  expect(await page.locator('.sure').innerText()).toContain('Delete the key a  b?');
+  expect(await rendered(page.locator('.sure'))).toContain('Delete the key a  b?');
 });
 
 async function openHistory(key: string): Promise<Page> {
