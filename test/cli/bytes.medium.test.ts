@@ -1,13 +1,14 @@
 // Where etcdctl cannot keep bytes that are not UTF-8, it refuses them. test/compat has the rest.
-import { mkdir, mkdtemp, rm, symlink } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, expect, it, onTestFinished } from 'vitest';
+import { afterAll, expect, it } from 'vitest';
 import { startEtcd } from '../../src/index.ts';
 import { type CtlInput, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
 
 const etcd = await startEtcd({ enableV2: true, bcryptCost: 4 });
-afterAll(() => etcd.close());
+const scratch = await mkdtemp(join(tmpdir(), 'ctl-bytes-'));
+afterAll(() => Promise.all([etcd.close(), rm(scratch, { recursive: true })]));
 
 function run(words: readonly string[], input?: CtlInput) {
   return startCtl([...OUR_CTL, `--endpoints=${etcd.clientUrls[0]}`, ...words], input).ended;
@@ -30,6 +31,13 @@ it.each<[string, (word: string) => [string[], CtlInput?]]>([
   expect(await run(...command(utf8('café\ufffd')))).toMatchObject({ code: 0, err: '' });
 });
 
+it('etcdctl refuses a path that is not UTF-8, and writes to one that is', async () => {
+  const refused = await run(['snapshot', 'save', join(scratch, 'caf\xe9')]);
+  expect(refused).toMatchObject({ code: 1, err: expect.stringContaining('is not valid UTF-8') });
+  expect((await run(['snapshot', 'save', join(scratch, utf8('café'))])).code).toBe(0);
+  expect((await readdir(scratch)).filter((name) => name.startsWith('caf'))).toEqual(['café']);
+});
+
 it('etcdctl refuses an argument whose bytes the system has lost, and takes plain text there', async () => {
   const env = ['NODE_OPTIONS=--title=other'];
   const refused = await run(['put', 'id/\x80', 'v'], { env });
@@ -39,11 +47,9 @@ it('etcdctl refuses an argument whose bytes the system has lost, and takes plain
 });
 
 it('etcdctl refuses bytes that npx has replaced, and takes text from it', async () => {
-  const project = await mkdtemp(join(tmpdir(), 'ctl-npx-'));
-  onTestFinished(() => rm(project, { recursive: true }));
-  await mkdir(join(project, 'node_modules/.bin'), { recursive: true });
-  await symlink(process.execPath, join(project, 'node_modules/.bin/ctl-node'));
-  const flags = ['--offline', '--no-update-notifier', `--prefix=${project}`, `--cache=${project}`];
+  await mkdir(join(scratch, 'node_modules/.bin'), { recursive: true });
+  await symlink(process.execPath, join(scratch, 'node_modules/.bin/ctl-node'));
+  const flags = ['--offline', '--no-update-notifier', `--prefix=${scratch}`, `--cache=${scratch}`];
   const ctl = ['npx', ...flags, 'ctl-node', ...OUR_CTL.slice(1)];
   const put = (key: string) =>
     startCtl([...ctl, `--endpoints=${etcd.clientUrls[0]}`, 'put', key, 'v']).ended;
