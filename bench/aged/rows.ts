@@ -106,6 +106,7 @@ const small: Row = {
   lines: [
     ...costLines('list-first', 'one of the first two lists', 1.5),
     ...costLines('save', 'a snapshot', 1.5),
+    ...costLines('compact-routine', 'a compaction with little to delete', 0.3),
   ],
   async measure(site) {
     const { cluster, scale } = site;
@@ -113,10 +114,11 @@ const small: Row = {
     const member = await cluster.start(1);
     await age(member, keys, SMALL.bytes);
     await restart(member, site);
-    return {
-      ...(await costOf(cluster, 'list-first', 2, () => list(member, keys * SMALL.bytes))),
-      ...(await costOf(cluster, 'save', 2, () => save(member, site))),
-    };
+    const listed = await costOf(cluster, 'list-first', 2, () => list(member, keys * SMALL.bytes));
+    const saved = await costOf(cluster, 'save', 2, () => save(member, site));
+    await compact(member);
+    const compacted = await costOf(cluster, 'compact-routine', 3, () => compact(member));
+    return { ...listed, ...saved, ...compacted };
   },
 };
 
@@ -126,7 +128,8 @@ const pods: Row = {
   title: titleOf(PODS),
   lines: [
     ...costLines('watch-rare', 'a quiet watch that resumes', 0.2),
-    ...costLines('compact-routine', 'a compaction with little to delete', 3),
+    ...costLines('compact-routine', 'a compaction with little to delete', 0.3),
+    ...costLines('compact-fifth', 'a compaction of a fifth of the store', 1),
     ...costLines('list-again', 'the third or fourth list', 1),
     { figure: 'restore.cpu', what: '`etcdutl snapshot restore`: CPU time, ms', goal: 1.5 },
   ],
@@ -141,13 +144,13 @@ const pods: Row = {
       watch(member, { ...RARE, startRevision }),
     );
     const restored = await restoreCpuMs(await save(member, site), site);
-    await compact(member);
+    const fifth = await costOf(cluster, 'compact-fifth', 1, () => compact(member));
     const compacted = await costOf(cluster, 'compact-routine', 3, () => compact(member));
     const listAll = (): Promise<void> => list(member, keys * PODS.bytes);
     await listAll();
     await listAll();
     const listed = await costOf(cluster, 'list-again', 2, listAll);
-    return { ...resumed, ...compacted, ...listed, 'restore.cpu': restored };
+    return { ...resumed, ...compacted, ...listed, ...fifth, 'restore.cpu': restored };
   },
 };
 

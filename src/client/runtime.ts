@@ -51,8 +51,6 @@ export interface ChannelOptions {
   readonly tls: TlsOptions | undefined;
   readonly keepAlive: KeepAlive;
   readonly responseBytesMax: number | undefined;
-  /** The HTTP/2 flow-control window, of the connection and of each stream. */
-  readonly windowBytes?: number | undefined;
   /** The address to dial instead of the URL's host. TLS still verifies the URL's host name. */
   readonly address?: string | undefined;
   readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;

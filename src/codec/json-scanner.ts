@@ -229,6 +229,7 @@ export class JsonScanner {
   }
 
   #unexpected(): DecodeError {
+    if (this.#pos >= this.#text.length) return new DecodeError('unexpected EOF');
     return this.#syntax(this.#pos, `unexpected token ${this.rawAt(this.#pos)}`);
   }
 

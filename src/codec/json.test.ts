@@ -269,7 +269,7 @@ describe('a request with malformed JSON', () => {
     '{"key":+1}',
     '{"key":5,"key":5,}',
   ])('is rejected: %s', (body) => {
-    expect(fault(RANGE, body)).toMatch(/^proto: /);
+    expect(fault(RANGE, body)).toMatch(/^proto: |^unexpected EOF$/);
   });
 
   it("gets a nesting error only if it exceeds etcd's maximum depth", () => {

@@ -53,6 +53,8 @@ export interface Behavior {
   readonly refusesEmptyPasswords: boolean;
   /** Whether a watch that is ahead of a restored store is cancelled (compat.md, A71). */
   readonly cancelsWatchesAhead: boolean;
+  /** Whether a compaction stores its hash only for the gate `CompactHashCheck` (compat.md, S22). */
+  readonly skipsCompactionHash: boolean;
 }
 
 function allSwitches(isOn: boolean): Behavior {
@@ -71,6 +73,7 @@ function allSwitches(isOn: boolean): Behavior {
     servesPatroniAsLearner: isOn,
     refusesEmptyPasswords: isOn,
     cancelsWatchesAhead: isOn,
+    skipsCompactionHash: isOn,
   };
 }
 

@@ -11,6 +11,7 @@
 
 import type { Flow } from '../base/flow/fair-queue.ts';
 import { ConnectionAccount } from '../base/flow/response-memory.ts';
+import { streamCount } from '../base/flow/stream-count.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
@@ -73,8 +74,11 @@ const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
 const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
-/** The sum of `Stream.weight` over the open streams of all connections. */
-let openStreams = 0;
+/**
+ * A stream with at most this much to send keeps its place until it is done. If all took turns, the
+ * client would need memory for a part of each message at once.
+ */
+const WHOLE_BYTES_MAX = 2 * 1024 * 1024;
 
 class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly peer: string;
@@ -223,7 +227,12 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   awaitStreamWindow(stream: Stream): void {
+    this.#connectionBlocked.delete(stream);
     this.#windowBlocked.add(stream);
+  }
+
+  onDrained(stream: Stream): void {
+    this.#connectionBlocked.delete(stream);
   }
 
   onFinished(stream: Stream): void {
@@ -375,7 +384,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#lastStreamId = streamId;
     if (this.#phase === 'refusing') return;
     const { size } = this.#streams;
-    const isCrowded = openStreams >= limits.h2StreamsTotalMax && size >= limits.h2StreamsMin;
+    const isCrowded = streamCount.isFull && size >= limits.h2StreamsMin;
     if (size >= this.#streamsMax || isCrowded) {
       this.#refuseStream(streamId, ErrorCode.REFUSED_STREAM);
     } else if (head.kind === 'call') {
@@ -399,7 +408,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #open(streamId: number, head: CallHead | PlainHead, endStream: boolean): void {
     const stream = new Stream(this, streamId, head, endStream);
     this.#streams.set(streamId, stream);
-    openStreams += stream.weight;
+    streamCount.weight += stream.weight;
     if (stream.timeoutMs !== null) {
       stream.deadlineMs = this.#options.monotonic() + stream.timeoutMs;
       this.#deadlines++;
@@ -520,8 +529,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #remove(stream: Stream): void {
     if (!this.#streams.delete(stream.id)) return;
-    openStreams -= stream.weight;
-    if (this.#connectionBlocked.delete(stream)) this.#short.delete(stream);
+    streamCount.weight -= stream.weight;
+    this.#connectionBlocked.delete(stream);
+    this.#short.delete(stream);
     this.#windowBlocked.delete(stream);
     if (stream.timeoutMs !== null) this.#deadlines--;
     if (this.#phase === 'refusing' && this.#streams.size === 0) this.#close();
@@ -546,7 +556,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       for (const stream of streams) {
         if (this.sendWindow <= 0 || this.congested || this.#awaitTurn()) return;
         this.#short.delete(stream);
-        this.#connectionBlocked.delete(stream);
+        if (stream.bufferedBytes > WHOLE_BYTES_MAX) this.#connectionBlocked.delete(stream);
         stream.pump();
       }
     }
@@ -583,7 +593,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #sendServerPreface(): void {
     const { maxConcurrentStreams, headerBytesMax } = this.#options;
     const settings: [number, number][] = [
-      [Setting.INITIAL_WINDOW_SIZE, limits.h2StreamWindowBytes],
+      [Setting.INITIAL_WINDOW_SIZE, limits.h2InitialWindowBytes],
       [Setting.MAX_HEADER_LIST_SIZE, headerBytesMax],
     ];
     if (maxConcurrentStreams < STREAMS_UNLIMITED) {
@@ -717,7 +727,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #abandonAll(): void {
     const streams = [...this.#streams.values()];
-    for (const { weight } of streams) openStreams -= weight;
+    for (const { weight } of streams) streamCount.weight -= weight;
     this.#streams.clear();
     this.#connectionBlocked.clear();
     this.#short.clear();

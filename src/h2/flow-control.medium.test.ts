@@ -80,6 +80,21 @@ describe('outgoing data', () => {
     expect([peer.dataBytes(1), peer.dataBytes(3)]).toEqual([100_000, 100_000]);
   });
 
+  it.each([
+    ['finishes a response before it begins the next', 1_000_000, [65_735, 0]],
+    ['of very long responses takes turns', 3_000_000, [65_635, 100]],
+  ])('%s', async (_, bytes, sent) => {
+    const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, 4_000_000]);
+    peer.send(request(1), request(3));
+    await peer.settled();
+    for (const call of peer.calls) call.reply(Buffer.alloc(bytes));
+    for (let i = 0; i < 2; i++) {
+      peer.send(windowUpdate(0, 100));
+      await peer.settled();
+    }
+    expect([1, 3].map((id) => peer.dataBytes(id))).toEqual(sent);
+  });
+
   it('of a short response overtakes long responses on the same connection', async () => {
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, 1_000_000]);
     peer.send(request(1), request(3), request(5));
@@ -246,7 +261,7 @@ describe('incoming data', () => {
       peer.send(request(id), data(id, part));
       await peer.until(() => requestMemory.bytes === part.length * ((id + 1) / 2));
     }
-    others(limits.incompleteRequestBytesMax - 1.5 * part.length);
+    others(limits.requestsBytesMax - 1.5 * part.length);
     peer.send(request(5), data(5, part));
     await peer.until(() => peer.calls.some(({ cancelled }) => cancelled));
     others(0);

@@ -48,6 +48,8 @@ export interface StreamHost {
   awaitConnection(stream: Stream): void;
   /** Arranges for the stream's `pump` to be called once `streamWindow` has grown. */
   awaitStreamWindow(stream: Stream): void;
+  /** Called when `pump` has emptied the stream's queue. */
+  onDrained(stream: Stream): void;
   /** Called when the last frame of the response has been written. */
   onFinished(stream: Stream): void;
   /** Sends RST_STREAM and abandons the stream. */
@@ -90,9 +92,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
    * The leading bytes of each framed message to skip: the gRPC prefix for plain HTTP, else none.
    */
   readonly #startOffset: number;
-  #receiveWindow: number = limits.h2StreamWindowBytes;
-  /** Bytes received and not yet returned to the peer in a WINDOW_UPDATE. */
-  #uncredited = 0;
+  #receiveWindow: number = limits.h2InitialWindowBytes;
   #paused = false;
   #cancelled = false;
   #headersSent = false;
@@ -173,7 +173,6 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       this.#host.onReset(this, ErrorCode.FLOW_CONTROL_ERROR);
       return;
     }
-    this.#uncredited += bytes;
     // Set this before delivering messages, so that a synchronous response fully closes the stream.
     if (last) this.remoteClosed = true;
     if (!this.closed) this.#reader.read(chunk, start, end, this);
@@ -216,10 +215,9 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #replenishWindow(): void {
     if (this.#paused || this.remoteClosed || this.closed) return;
-    if (this.#uncredited < limits.h2StreamWindowBytes / 2) return;
-    this.#host.output.windowUpdate(this.id, this.#uncredited);
-    this.#receiveWindow += this.#uncredited;
-    this.#uncredited = 0;
+    if (this.#receiveWindow > limits.h2InitialWindowBytes / 2) return;
+    this.#host.output.windowUpdate(this.id, limits.h2StreamWindowBytes - this.#receiveWindow);
+    this.#receiveWindow = limits.h2StreamWindowBytes;
   }
 
   // --- response ---
@@ -279,6 +277,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (this.#queue === null) return;
     this.#sendQueued(this.#queue);
     if (this.#queue !== null) return;
+    this.#host.onDrained(this);
     if (this.#status !== null) this.#finish(this.#status);
     else this.onDrain();
   }

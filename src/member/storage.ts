@@ -42,6 +42,7 @@ export interface StorageOptions
       | 'auth'
       | 'v2'
       | 'checkpointSizes'
+      | 'socketClock'
       | 'appliesPromptly'
       | 'toleratesStalls'
       | 'failsOverFast'

@@ -1,5 +1,5 @@
 import { getEventListeners } from 'node:events';
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import { errors } from '../base/errors.ts';
@@ -227,6 +227,16 @@ describe('a compaction with slow or corrupt reads', () => {
     await store.runCompaction(noPause, never);
     expect(await entries()).toEqual(unhurried);
     expect(store.compactionHashes()).toHaveLength(1);
+  });
+
+  it('reads no row if it need not hash', async () => {
+    store = await KvStore.open(rows, { hashesCompactions: false });
+    fill();
+    const reads = (['walk', 'scan', 'get'] as const).map((name) => vi.spyOn(rows, name));
+    await store.runCompaction(noPause, never);
+    expect(reads.flatMap(({ mock }) => mock.calls)).toEqual([]);
+    expect(await entries()).toEqual(unhurried);
+    expect(store.compactionHashes()).toEqual([]);
   });
 
   it('skips computing its hash if a read stalls while writes accumulate', async () => {

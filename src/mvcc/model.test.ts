@@ -95,7 +95,11 @@ class Model {
 const KEYS = ['a', 'a\x00', 'ab', 'abc', 'b', 'ba', 'c', 'c\xff', '\xff'] as Key[];
 const ENDS = [NONE, NONE, FROM_KEY, ...KEYS];
 
-const OPTIONS = { compactionBatchLimit: 7, checkpointSizes: { rowsMin: 3, chunkBytes: 1 } };
+const OPTIONS = {
+  compactionBatchLimit: 7,
+  checkpointSizes: { rowsMin: 3, chunkBytes: 1 },
+  hashesCompactions: true,
+};
 
 interface Bench {
   readonly random: Random;
@@ -223,6 +227,7 @@ describe.each(Array.from({ length: 20 }, (_, i) => i + 1))('with random seed %d,
   it('the MVCC store matches a reference model over random operations', {
     timeout: 60_000,
   }, async () => {
+    OPTIONS.hashesCompactions = seed % 2 === 0;
     const rows = new MemoryRows();
     const store = await KvStore.open(rows, OPTIONS);
     const bench: Bench = {

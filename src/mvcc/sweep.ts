@@ -1,10 +1,10 @@
 /**
  * Deletes the rows of one compaction, at least as fast as new ones are written.
  *
- * etcd's hash of a compaction is computed from the rows up to its revision, so a sweep first tries
- * to read them all. If writes outrun this scan, which waits for the disk, or if the scan meets a
- * damaged value, the sweep abandons the hash. It then deletes the remaining rows by the revisions
- * that were trimmed from the index, without reading large values.
+ * etcd's hash of a compaction is computed from the rows up to its revision, so a sweep that has to
+ * hash first tries to read them all. If writes outrun this scan, which waits for the disk, or if
+ * the scan meets a damaged value, the sweep abandons the hash. Without a hash, it deletes rows by
+ * the revisions that were trimmed from the index, and reads no large value.
  *
  * Invariant: a key's rows are deleted oldest first, so that a crash cannot revive a deleted key.
  */

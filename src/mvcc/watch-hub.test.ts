@@ -290,10 +290,9 @@ describe('a live watcher that the hub makes lag', () => {
 
   it.each<[string, (watcher: Watcher) => unknown]>([
     ['it is cancelled', (watcher) => hub.cancel(watcher)],
-    ['its client has stalled', (watcher) => hub.stalled(watcher)],
     ['a snapshot replaces the store', async () => hub.follow(await KvStore.open(new GatedRows()))],
     [
-      'it is blocked by a sink that reports no stalls',
+      'it is blocked by a sink that holds nothing meanwhile',
       () => {
         sink.isFull = true;
         return breath.openUntilQuiet();
@@ -319,7 +318,7 @@ describe('a live watcher that the hub makes lag', () => {
   });
 
   it('holds only the history that it has not passed yet', async () => {
-    Object.assign(sink, { catchUpBytesMax: 1, reportsStalls: true });
+    Object.assign(sink, { catchUpBytesMax: 1, holdsWhileBlocked: true });
     sink.onDeliver = () => {
       sink.isFull = sink.seen.length === 2;
     };

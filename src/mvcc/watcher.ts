@@ -12,11 +12,8 @@ export interface WatchSink {
    * default, a call has all of the watcher's events from one read of the history.
    */
   readonly catchUpBytesMax?: number | undefined;
-  /**
-   * Whether the sink calls `WatchHub.stalled` once its client stops reading. Only then does a
-   * blocked watcher hold its history.
-   */
-  readonly reportsStalls?: boolean;
+  /** Whether the watcher holds its history while the sink is full. */
+  readonly holdsWhileBlocked?: boolean;
   /**
    * Takes the events of whole revisions, in order; the array may be shared among watchers.
    * `revision` goes into the response header. It is that of the last event for a live watcher, and

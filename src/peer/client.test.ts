@@ -1,7 +1,9 @@
 // Tests the client and the server of the non-Raft peer endpoints, including the exact response
 // bodies. Status codes and messages match etcd's.
+
 import { createServer, request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { setImmediate } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { startRelay } from '../../test/support/relay.ts';
@@ -465,17 +467,16 @@ describe('/downgrade/enabled', () => {
 });
 
 describe('a peer request', () => {
-  it('for a promotion waits until there is room for its connection', async () => {
-    const count = { now: 0, most: 0 };
-    const around = async () => {
-      count.most = Math.max(count.most, ++count.now);
-      await null;
-      count.now--;
-      return { status: 200, headers: {}, body: Buffer.from('[]') };
-    };
-    const limited = new PeerClient({ clock: systemClock, around });
-    await Promise.all(Array.from({ length: 9 }, () => limited.promote(node.url, ID, null, never)));
-    expect(count.most).toBe(limits.forwardedPromotionsMax);
+  it('is refused if too many are forwarded, and other calls leave room for renewals', async () => {
+    const around = () => new Promise<never>(() => {});
+    const limited = new PeerClient({ clock: systemClock, around, forwardsMax: 4 });
+    const outcome = (call: Promise<unknown>) =>
+      Promise.race([call.catch((error: unknown) => error), setImmediate('sent')]);
+    const promote = () => outcome(limited.promote(node.url, ID, null, never));
+    const renew = () => outcome(limited.leaseKeepAlive(node.url, 1n as never, never));
+    const three = ['sent', 'sent', errors.tooManyRequests];
+    for (const call of [promote, renew])
+      expect(await Promise.all([1, 2, 3].map(call))).toEqual(three);
   });
 
   it('times out without a response', async () => {

@@ -71,6 +71,35 @@ describe.each([tested, ...newest])('beside $label', (other) => {
     });
   });
 
+  it('a member that hashes no compaction raises no alarm', { timeout: TEST_MS_MAX }, async () => {
+    await clusterOf(COMPACT, async (cluster) => {
+      const [leader, , plain] = cluster.members as [Member, Member, Member];
+      await plain.stop();
+      cluster.launch(plain, ['--feature-gates=CompactHashCheck=false']);
+      await plain.ready();
+      await cluster.moveLeader(leader);
+      const put = (i: number) => leader.api.must('KV/Put', { key: Buffer.from(`k${i % 3}`) });
+      for (let round = 1; round <= 2; round++) {
+        for (let i = 0; i < PAIRS; i++) await put(i);
+        const { revision } = await revisionOf(leader);
+        await leader.api.must('KV/Compact', { revision: `${revision}`, physical: true });
+        await cluster.agree();
+        const checks = () => count(leader, 'finished compaction hash check');
+        const before = checks();
+        await until('two checks', () => checks() >= before + 2, FOUND_MS_MAX);
+        await put(0);
+        await cluster.agree();
+        const hashKv = ['endpoint', 'hashkv', '--rev', `${revision + 1}`, '-w', 'json'];
+        const hashes = JSON.parse(await cluster.ctl(hashKv)) as { HashKV: { hash: number } }[];
+        expect(hashes.map(({ HashKV }) => HashKV.hash)).toEqual(
+          Array(3).fill(hashes[0]?.HashKV.hash),
+        );
+      }
+      expect(plain.log).toContain('"hash":"unavailable"');
+      expect(await cluster.ctl(['alarm', 'list'])).toBe('');
+    });
+  });
+
   for (const program of other === tested ? [tested] : [tested, other]) {
     const name = `is not seen where there is none, with ${program.label} as the leader`;
     it(name, { timeout: TEST_MS_MAX }, async () => {

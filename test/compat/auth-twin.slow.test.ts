@@ -33,7 +33,9 @@ describe.runIf(exact)('with authentication enabled, the server', () => {
     it(`responds as etcd does with ${tokens} tokens`, { timeout: 3_600_000, tags }, async () => {
       const signed = tokens === 'signed';
       const kind = signed ? `jwt,sign-method=HS256,priv-key=${join(dir, 'secret')}` : 'simple';
-      const flags = ['--bcrypt-cost=4', `--auth-token=${kind}`];
+      // With this gate, both keep the hashes of compactions (docs/reference/compat.md, S22).
+      const gate = '--feature-gates=CompactHashCheck=true';
+      const flags = ['--bcrypt-cost=4', `--auth-token=${kind}`, gate];
       const servers: Server[] = [];
       try {
         servers.push(await Server.start({ label: 'ours', command: commands.node, flags }));

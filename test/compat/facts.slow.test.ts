@@ -17,7 +17,8 @@ for (const { label, command } of commands) {
     let client: GrpcClient;
 
     beforeAll(async () => {
-      server = await Server.start({ label, command });
+      const flags = ['--feature-gates=CompactHashCheck=true'];
+      server = await Server.start({ label, command, flags });
       client = new GrpcClient(server.endpoint);
     });
 
@@ -32,7 +33,7 @@ for (const { label, command } of commands) {
       return decode(method(name).response, messages[0] ?? Buffer.alloc(0));
     };
 
-    it('HashKV(0) returns the hash of an empty store after Compact(0)', async () => {
+    it('with its hash, Compact(0) makes HashKV(0) return that of an empty store', async () => {
       const hash = async (revision: string) => {
         const { header: _header, ...rest } = await ask('Maintenance/HashKV', { revision });
         return rest;

@@ -22,6 +22,9 @@ const HEADERS = [
 ];
 /** etcd's default, which is not ours (A63 in docs/reference/compat.md). */
 const AS_ETCD = ['--cors=*'];
+/** The words for malformed JSON differ (A72 in docs/reference/compat.md). */
+const OUR_SYNTAX_ERROR = /proto: (syntax error|exceeded max).*/;
+const GO_SYNTAX_ERROR = /invalid character .*/;
 const WATCH = '/v3/watch';
 const { node, go, exact } = await findBinaries();
 let ours: Server;
@@ -153,7 +156,8 @@ async function differences(
     if (request !== httpRequest && probe.name === 'grpc content type') continue;
     const [a, b] = await Promise.all([ask(here, probe, request), ask(there, probe, request)]);
     if (process.env['SHOW'] !== undefined) console.log(`${probe.name}\n  ${b}`);
-    if (a !== b) found.push(`${probe.name}\n  ours ${a}\n  etcd ${b}`);
+    const isReworded = a.replace(OUR_SYNTAX_ERROR, '') === b.replace(GO_SYNTAX_ERROR, '');
+    if (a !== b && !isReworded) found.push(`${probe.name}\n  ours ${a}\n  etcd ${b}`);
   }
   return found.join('\n');
 }

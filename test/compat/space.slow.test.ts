@@ -66,7 +66,7 @@ function parsed(line: string): Record<string, unknown> {
 }
 
 function masked(name: string, value: unknown): string {
-  if (name === 'path' || name === 'took') return name.toUpperCase();
+  if (['path', 'took', 'hash'].includes(name)) return name.toUpperCase();
   if (name.startsWith('quota') || name.includes('threshold')) return String(value);
   if (typeof value === 'number') return 'N';
   return String(value).replace(/^-?[\d.]+ [kM]?B$/, 'SIZE');

@@ -42,6 +42,7 @@ export class Twin {
   };
   readonly #allowed = new Map<string, number>();
   readonly #byMethod = new Map<string, number>();
+  readonly #compactions = new Set<string>();
   readonly #queue: { at: number; operation: Operation }[] = [];
   readonly #streams: WatchPair[] = [];
   #count = 0;
@@ -79,6 +80,9 @@ export class Twin {
     if (due >= 0) return this.#queue.splice(due, 1)[0]?.operation as Operation;
     for (;;) {
       const operation = randomOperation(this.#prng, this.#world);
+      // Only etcd keeps the hash of a compaction (docs/reference/compat.md, S22).
+      const isCompaction = this.#compactions.has(String(operation.request['revision']));
+      if (operation.method === 'Maintenance/HashKV' && isCompaction) continue;
       if (!this.#hasOldEtcd || avoidedByOld(operation) === null) return operation;
     }
   }
@@ -123,7 +127,10 @@ export class Twin {
     const world = this.#world;
     if (revision > world.revision) world.revision = revision;
     if (method === 'KV/Txn' && hasOpenEndedDelete(request)) world.fatalToCompact.add(revision);
-    if (method === 'KV/Compact') world.compacted = BigInt(String(request['revision'] ?? '0'));
+    if (method === 'KV/Compact') {
+      world.compacted = BigInt(String(request['revision'] ?? '0'));
+      this.#compactions.add(`${world.compacted}`);
+    }
     if (method === 'Lease/LeaseGrant') {
       world.leases.set(String(request['ID']), BigInt(String(request['TTL'])));
     }

@@ -4,7 +4,6 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ConnectionAccount, ResponseMemory } from '../../src/base/flow/response-memory.ts';
 import { limits } from '../../src/base/limits.ts';
 import { connect, type Etcd, startEtcd } from '../../src/index.ts';
-import { WatchHub } from '../../src/mvcc/watch-hub.ts';
 import { eventually } from '../support/until.ts';
 import { type SeenWatch, watchOverGrpc, watchOverJson } from '../support/watch-streams.ts';
 
@@ -96,9 +95,7 @@ describe('a member', () => {
       const [prompt, paused] = [await watchOverGrpc(url, KEYS), await watchOverGrpc(url, KEYS)];
       paused.pause();
       await etcd.client.put('k/0', 'the last event that the paused client reads');
-      const stalls = vi.spyOn(WatchHub.prototype, 'stalled');
       await deleteAndCompact(etcd, true);
-      expect(stalls).toHaveBeenCalledTimes(1);
       await expectEvents(prompt, 4004);
       paused.resume();
       await eventually(() => paused.ended !== null);

@@ -21,15 +21,15 @@ afterEach(() => {
 
 /** Named holders of the budget, and the names of those that were evicted. */
 function holders(budget: MemoryBudget): {
-  hold: (name: string, bytes: number) => void;
+  hold: (name: string, bytes: number, declared?: number) => void;
   lost: string[];
 } {
-  const shares = new Map<string, (bytes: number) => void>();
+  const shares = new Map<string, (bytes: number, declared?: number) => void>();
   const lost: string[] = [];
-  const hold = (name: string, bytes: number): void => {
+  const hold = (name: string, bytes: number, declared?: number): void => {
     const share = shares.get(name) ?? budget.share(() => lost.push(name));
     shares.set(name, share);
-    share(bytes);
+    share(bytes, declared);
   };
   return { hold, lost };
 }
@@ -52,6 +52,37 @@ describe('the request memory budget', () => {
     expect(lost).toEqual(['a', 'c']);
     for (const name of ['b', 'd', 'e', 'f', 'g']) hold(name, 0);
     expect(budget.bytes).toBe(0);
+  });
+
+  it('refuses the excess of a burst by its declared length, until the others have had a second', () => {
+    const budget = new MemoryBudget(options);
+    const { hold, lost } = holders(budget);
+    for (const name of ['a', 'b', 'c', 'd']) hold(name, STEP + 1, 4 * STEP);
+    expect([lost, budget.bytes]).toEqual([['d'], 12 * STEP]);
+    vi.advanceTimersByTime(1000);
+    hold('e', STEP + 1, 4 * STEP);
+    expect(lost).toEqual(['d', 'a']);
+  });
+
+  it('reserves nothing for a request that has sent little more than its length', () => {
+    const budget = new MemoryBudget(options);
+    const { hold, lost } = holders(budget);
+    for (const name of ['a', 'b', 'c', 'd']) hold(name, 100, 10 * STEP);
+    hold('e', STEP + 1, 4 * STEP);
+    expect(lost).toEqual([]);
+  });
+
+  it('refuses a large request at its first bytes while complete ones fill it, but no small one', () => {
+    const budget = new MemoryBudget(options);
+    const { hold, lost } = holders(budget);
+    expect(budget.admit(10 * STEP)).toBe(true);
+    hold('small', 500);
+    hold('large', 2000);
+    hold('small too', 500);
+    expect([lost, budget.admit(2000), budget.admit(1000)]).toEqual([['large'], false, true]);
+    budget.release(10 * STEP);
+    hold('later', 2000);
+    expect([lost, budget.admit(2000)]).toEqual([['large'], true]);
   });
 
   it('evicts incomplete requests after the idle timeout', () => {
@@ -119,7 +150,7 @@ describe('the body of a JSON request', () => {
     const others = requestMemory.share(() => {});
     const refused = await read((stream) => {
       stream.write('half', () => {
-        others(limits.incompleteRequestBytesMax);
+        others(limits.requestsBytesMax);
         const requester = requestMemory.share(() => {});
         requester(1);
         requester(0);

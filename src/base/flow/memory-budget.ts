@@ -2,10 +2,20 @@
  * Memory budgets for requests. Those for responses are in `response-memory.ts`.
  *
  * A holder is one partially received request. When it needs room, the holders that have stalled
- * longest are evicted.
+ * longest are evicted. A complete request cannot be evicted, so while those fill the budget, a new
+ * request is refused at its first bytes.
+ *
+ * A large request reserves its declared length, and for a moment no other reservation evicts it. So
+ * the excess of a burst is refused before it is sent, and does not fill the memory with garbage.
  */
 
 import { limits } from '../limits.ts';
+
+/** Requests up to this size are never refused. Only their number is limited. */
+const SMALL_REQUEST_BYTES = 1024;
+/** Holders may always use this part of the budget, since a small request can arrive in parts too. */
+const HOLDERS_SHARE_MIN = 1 / 8;
+const RESERVATION_MS = 1000;
 
 interface BudgetOptions {
   readonly bytesMax: number;
@@ -18,12 +28,17 @@ interface Holder {
   /** Bytes received since `lastProgressMs`. */
   progress: number;
   lastProgressMs: number;
+  /** What it is charged: the bytes received, or its reservation. */
+  charged: number;
+  reservedUntilMs: number;
   readonly onEvicted: () => void;
 }
 
 export class MemoryBudget {
   readonly #options: BudgetOptions;
   #bytes = 0;
+  /** The size of the complete, decompressed requests that are being served. */
+  #admittedBytes = 0;
   /** The requests that hold memory, ordered by their last progress, oldest first. */
   readonly #holders = new Set<Holder>();
 
@@ -31,17 +46,42 @@ export class MemoryBudget {
     this.#options = options;
   }
 
+  static counts(bytes: number): boolean {
+    return bytes > SMALL_REQUEST_BYTES;
+  }
+
+  /** The size of the partially received requests. */
   get bytes(): number {
     return this.#bytes;
   }
 
+  /** Admits a complete request unless the budget is full, so also the one that crosses the limit. */
+  admit(bytes: number): boolean {
+    if (this.#refuses(bytes)) return false;
+    if (MemoryBudget.counts(bytes)) this.#admittedBytes += bytes;
+    return true;
+  }
+
+  /** Frees a request's bytes. Call it once per admitted request, with the size given to `admit`. */
+  release(bytes: number): void {
+    if (MemoryBudget.counts(bytes)) this.#admittedBytes -= bytes;
+  }
+
   /**
    * Registers a request with the budget. Returns a function that sets how many bytes the request
-   * holds; 0 releases them. `onEvicted` is called on eviction, possibly from within that function.
+   * holds, and of how many. 0 releases them. `onEvicted` is called on eviction, possibly from
+   * within that function.
    */
-  share(onEvicted: () => void): (bytes: number) => void {
-    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };
-    return (bytes) => this.#hold(holder, bytes);
+  share(onEvicted: () => void): (bytes: number, declared?: number) => void {
+    const holder = {
+      bytes: 0,
+      progress: 0,
+      lastProgressMs: 0,
+      charged: 0,
+      reservedUntilMs: 0,
+      onEvicted,
+    };
+    return (bytes, declared) => this.#hold(holder, bytes, declared);
   }
 
   /** Evicts the partially received requests that have stalled for `idleMsMax`. Call it often. */
@@ -54,10 +94,20 @@ export class MemoryBudget {
     }
   }
 
-  #hold(holder: Holder, bytes: number): void {
+  #refuses(bytes: number): boolean {
+    return MemoryBudget.counts(bytes) && this.#admittedBytes >= this.#options.bytesMax;
+  }
+
+  #hold(holder: Holder, bytes: number, declared = Number.POSITIVE_INFINITY): void {
+    const isLarge = bytes > limits.memoryStepBytes && Number.isFinite(declared);
+    const charged = isLarge ? declared : bytes;
+    const reserves = isLarge && charged > holder.charged;
+    if (charged > holder.charged && this.#refuses(charged)) return this.#evict(holder);
+    if (reserves) holder.reservedUntilMs = performance.now() + RESERVATION_MS;
     const more = bytes - holder.bytes;
-    this.#bytes += more;
+    this.#bytes += charged - holder.charged;
     holder.bytes = bytes;
+    holder.charged = charged;
     if (bytes === 0) this.#holders.delete(holder);
     if (more <= 0) return;
     holder.progress += more;
@@ -69,9 +119,12 @@ export class MemoryBudget {
     }
     // The growing request may take the total over the limit. Evict the longest-stalled requests
     // only while the total without the growing one exceeds the limit.
+    const { bytesMax } = this.#options;
+    const room = Math.max(bytesMax - this.#admittedBytes, bytesMax * HOLDERS_SHARE_MIN);
     for (const oldest of this.#holders) {
-      if (holder.bytes === 0 || this.#bytes - holder.bytes <= this.#options.bytesMax) return;
-      this.#evict(oldest);
+      if (holder.bytes === 0 || this.#bytes - holder.charged <= room) return;
+      const yields = reserves && performance.now() < oldest.reservedUntilMs;
+      this.#evict(yields ? holder : oldest);
     }
   }
 
@@ -81,46 +134,18 @@ export class MemoryBudget {
   }
 }
 
-/** The process-wide budget for partially received client requests. */
-export const requestMemory = new MemoryBudget({
-  bytesMax: limits.incompleteRequestBytesMax,
+export const REQUEST_LIMITS: BudgetOptions = {
+  get bytesMax(): number {
+    return limits.requestsBytesMax;
+  },
   idleMsMax: limits.requestIdleMsMax,
-});
+};
+/** The process-wide budget for client requests. */
+export const requestMemory = new MemoryBudget(REQUEST_LIMITS);
 /** The process-wide budget for the buffered bodies of peer requests. */
 export const peerRequestMemory = new MemoryBudget({
   bytesMax: limits.peerPostsBytesMax,
 });
-
-/** Requests up to this size bypass `RequestBudget`. Only their number is limited. */
-const SMALL_REQUEST_BYTES = 1024;
-
-/**
- * A budget for complete, decompressed requests that are being served. They cannot be evicted, so a
- * full budget rejects new requests before they execute.
- */
-export class RequestBudget {
-  #bytes = 0;
-
-  static counts(bytes: number): boolean {
-    return bytes > SMALL_REQUEST_BYTES;
-  }
-
-  /**
-   * Always admits a small request. Admits a larger one unless the budget is already full, so the
-   * request that crosses the limit is still admitted.
-   */
-  admit(bytes: number): boolean {
-    if (!RequestBudget.counts(bytes)) return true;
-    if (this.#bytes >= limits.admittedRequestBytesMax) return false;
-    this.#bytes += bytes;
-    return true;
-  }
-
-  /** Frees a request's bytes. Call it once per admitted request, with the size given to `admit`. */
-  release(bytes: number): void {
-    if (RequestBudget.counts(bytes)) this.#bytes -= bytes;
-  }
-}
 
 /**
  * Reassembles a request from chunks, charged to a `MemoryBudget`. It uses one buffer that grows
@@ -130,7 +155,7 @@ export class ReassemblyBuffer {
   #buffer: Buffer = NOTHING;
   #length = 0;
   #isEvicted = false;
-  readonly #hold: (bytes: number) => void;
+  readonly #hold: (bytes: number, declared?: number) => void;
 
   constructor(budget: MemoryBudget, onEvicted: () => void = () => {}) {
     this.#hold = budget.share(() => {
@@ -157,7 +182,7 @@ export class ReassemblyBuffer {
   add(chunk: Uint8Array, total = Number.POSITIVE_INFINITY): void {
     if (this.#isEvicted || chunk.length === 0) return;
     const length = this.#length + chunk.length;
-    this.#hold(length);
+    this.#hold(length, total);
     if (this.#isEvicted) return;
     if (length > this.#buffer.length) {
       // If the final size is known, grow faster so that most bytes are never copied again. The

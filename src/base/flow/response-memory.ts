@@ -436,7 +436,7 @@ export class CallAccount {
     this.release();
     if (this.isClosed) return Promise.resolve();
     // Waiting calls may use only half of the request budget, so that other calls can still run.
-    const isCrowded = 2 * this.#memory.waitingRequestBytes >= limits.admittedRequestBytesMax;
+    const isCrowded = 2 * this.#memory.waitingRequestBytes >= limits.requestsBytesMax;
     if (isCrowded && this.requestBytes > UNRESERVED_BYTES_MAX)
       return Promise.reject(errors.overloaded);
     this.#memory.waitingRequestBytes += this.requestBytes;

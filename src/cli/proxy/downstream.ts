@@ -1,7 +1,7 @@
 /** One client's call to the proxy: queues its requests, sends responses, and ends it only once. */
 
 import { Code, errors } from '../../base/errors.ts';
-import { RequestBudget } from '../../base/flow/memory-budget.ts';
+import { requestMemory } from '../../base/flow/memory-budget.ts';
 import type { Message } from '../../base/message.ts';
 import type { Metadata } from '../../client/runtime.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
@@ -14,7 +14,6 @@ import { metadataOf, type Upstream } from './upstream.ts';
 const QUEUED_PAUSE = 16;
 const QUEUED_BYTES_MAX = 32 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 100;
-const budget = new RequestBudget();
 
 export class Downstream {
   readonly #call: GrpcCall;
@@ -36,7 +35,7 @@ export class Downstream {
     this.#call = call;
     this.#upstream = upstream;
     call.onMessage = (request) => {
-      if (!budget.admit(request.length)) return this.end(errors.overloaded);
+      if (!requestMemory.admit(request.length)) return this.end(errors.overloaded);
       this.#admitted.push(request.length);
       this.#queuedBytes += request.length + REQUEST_OVERHEAD_BYTES;
       const count = this.#requests.push(request);
@@ -110,7 +109,7 @@ export class Downstream {
   }
 
   #release(count: number): void {
-    for (const bytes of this.#admitted.splice(0, count)) budget.release(bytes);
+    for (const bytes of this.#admitted.splice(0, count)) requestMemory.release(bytes);
   }
 
   #close(): void {

@@ -117,7 +117,7 @@ it('the limits on request bytes count only the requests that a call still holds'
     const call = newCall();
     return { call, client: new Downstream(call as unknown as GrpcCall, upstreamWith({})) };
   };
-  const rounds = Math.ceil(limits.admittedRequestBytesMax / request.length) + 1;
+  const rounds = Math.ceil(limits.requestsBytesMax / request.length) + 1;
   for (let round = 0; round < rounds; round++) {
     const { call } = open();
     for (const _ of [1, 2]) call.onMessage(request);

@@ -163,7 +163,7 @@ async function open(starts: readonly number[], token?: string) {
   };
 }
 
-describe('a client without a token', () => {
+describe('a client', () => {
   it.each([
     ['a backlog with room', LIMITS.proxyBacklogBytesMax],
     ['a backlog that overflows', 1500],
@@ -282,7 +282,7 @@ describe.each([
       client.fill();
       await member.write(3);
       held.push(shared.backlogs.bytes);
-      expect([client.seen(), member.paused.size]).toEqual([all, token === undefined ? 0 : 1]);
+      expect([client.seen(), member.paused.size]).toEqual([all, 0]);
       await client.drain();
       all.push(member.revision - 2, member.revision - 1, member.revision);
       expect([client.seen(0), client.seen(1), shared.backlogs.bytes]).toEqual([all, all, 0]);
@@ -371,27 +371,17 @@ it('a full stream stops reading at 16 requests, and serves all of them once it h
   expect(client.responses.map(({ watchId }) => watchId)).toEqual(ids);
 });
 
-it('of the stalled clients with a token, the oldest end once all hold too much', async () => {
-  Object.assign(limits, { proxyBacklogsBytesMax: 2.5 * limits.proxyWatchWindowBytes });
-  const stalled = async () => {
-    const client = await open([0], 'token');
-    client.fill();
-    await member.write(1);
-    stall();
-    return client;
-  };
-  const [recovered, gone] = [await stalled(), await stalled()];
-  await recovered.drain();
-  const oldest = await stalled();
-  gone.call.onCancel();
-  const [middle, newest] = [await stalled(), await stalled()];
-  const ends = [recovered, oldest, middle, newest].map(({ call }) => call.end.mock.calls.length);
-  expect(ends).toEqual([0, 1, 0, 0]);
-  await middle.drain();
-  expect([recovered.seen(), middle.seen()]).toEqual([
-    [11, 12, 13, 14, 15],
-    [14, 15],
-  ]);
+it('only watchers with the same token share a watch, and a stalled one delays no other', async () => {
+  const [stalled, same, other] = [await open([0], 'a'), await open([0], 'a'), await open([0], 'b')];
+  expect(new Set([...member.watches].map(({ mux }) => mux)).size).toBe(2);
+  expect(member.watches.size).toBe(2);
+  stalled.fill();
+  await member.write(1);
+  stall();
+  await member.write(1);
+  expect([same.seen(), other.seen(), stalled.seen()]).toEqual([[11, 12], [11, 12], []]);
+  await stalled.drain();
+  expect(stalled.seen()).toEqual([11, 12]);
 });
 
 it.each([
@@ -439,17 +429,4 @@ it('a long response that cannot be encoded ends its clients, and resumes the ups
   for (const { send } of member.watches) send({ events: [11, 12, 13].map(eventAt) });
   await eventually(() => member.paused.size === 0);
   expect(client.call.end).toHaveBeenCalledWith(Code.UNAVAILABLE, expect.stringContaining('broken'));
-});
-
-it('BacklogMemory ends as many stalled streams as it must, but never the newest', () => {
-  Object.assign(limits, { proxyBacklogsBytesMax: 10 });
-  const ended: string[] = [];
-  const add = (name: string, bytes: number) => {
-    const end = () => void ended.push(name);
-    // A stream that stalls again counts once.
-    for (let i = 0; i < 2; i++) shared.backlogs.addStalled(end, bytes);
-    return ended.splice(0).join('');
-  };
-  const results = [add('a', 3), add('b', 3), add('c', 4), add('d', 6), add('e', 11)];
-  expect(results).toEqual(['', '', '', 'ab', 'cd']);
 });

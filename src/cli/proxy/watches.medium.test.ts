@@ -7,14 +7,13 @@ import { eventually, until } from '../../../test/support/until.ts';
 import { type SeenWatch, watchOverGrpc } from '../../../test/support/watch-streams.ts';
 import { ConnectionAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import { connect, type EtcdClient, startCluster, startEtcd } from '../../index.ts';
+import { type EtcdClient, startCluster, startEtcd } from '../../index.ts';
 import { WatchHub } from '../../mvcc/watch-hub.ts';
-import { Backlog, BacklogMemory } from './backlog.ts';
+import { Backlog } from './backlog.ts';
 import { Downstream } from './downstream.ts';
 import { Upstream } from './upstream.ts';
 
 const KIB = 1024;
-const MIB = 1024 * KIB;
 const KEYS = { from: 'k/', to: 'k0', prevKv: true };
 const APP = { name: 'app', password: 'secret' };
 const INVALID_TOKEN = expect.stringMatching(/gRPC status 14.*invalid.+auth.+token/);
@@ -146,13 +145,13 @@ describe.each([true, false])('with authentication %s, a watch', (auth) => {
   });
 });
 
-describe('a watch without a token', () => {
+describe.each([true, false])('with authentication %s, a watch of a slow client', (auth) => {
   it.each([
     ['its client stalls', { watchStallMs: 100 }],
     ['its backlog is full', { watchStallMs: 60_000, proxyBacklogBytesMax: 100 * KIB }],
     ['all backlogs are full', { watchStallMs: 60_000, proxyBacklogsBytesMax: 100 * KIB }],
   ])('is detached when %s, and later gets each event once', async (_, changes) => {
-    const { client, watch, upstream } = await setUp(false);
+    const { client, watch, upstream } = await setUp(auth);
     withLimits(changes);
     const backlogs = vi.spyOn(Backlog.prototype, 'push').mock.contexts as Backlog<never>[];
     const slow = await watch();
@@ -169,79 +168,19 @@ describe('a watch without a token', () => {
 });
 
 describe('a watch with an expired token', () => {
-  it('leaves the events of a paused client at the member, and delays no other client', async () => {
-    const { client, watch, upstream } = await setUp(true);
-    const [paused, prompt] = [await watch(), await watch()];
+  it('ends with an error after its client has stalled, and delays no other client', async () => {
+    const { client, url, watch, upstream } = await setUp(true);
+    withLimits({ watchStallMs: 100 });
+    const { token } = await client.rpc.authenticate(APP);
+    const [paused, prompt] = [await watch(), await watchOverGrpc(url, { ...KEYS, token })];
     await expireToken(client);
     expect((await watch()).ended).toBe('cancelled');
     paused.pause();
-    // These exceed the proxy's window for such watches, but not the usual one.
-    await put(client, 30, 30 * KIB);
-    await expectEvents(prompt, 30);
-    expect(upstream()).toEqual(['blocked', 'live']);
+    const count = await putUntil(client, () => upstream().includes('ended'));
+    await expectEvents(prompt, count);
     paused.resume();
-    await expectEvents(paused, 30);
-  });
-
-  it('survives the pause of 140 clients', async () => {
-    const { client, url, token, upstream } = await setUp(true);
-    const watch = () => watchOverGrpc(url, { ...KEYS, prevKv: false, token });
-    const watches = await Promise.all(Array.from({ length: 140 }, watch));
-    await expireToken(client);
-    for (const each of watches) each.pause();
-    await put(client, 1);
-    for (const each of watches) await expectEvents(each, 1);
-    const sent = vi.spyOn(Downstream.prototype, 'send').mock.contexts;
-    const queued = vi.spyOn(Backlog.prototype, 'push').mock.contexts;
-    await put(client, 1, 100 * KIB);
-    await eventually(() => sent.length === 140);
-    await put(client, 3, 10 * KIB);
-    await eventually(() => new Set(queued).size === 140 || upstream().includes('ended'));
-    for (const each of watches) each.resume();
-    for (const each of watches) await expectEvents(each, 5);
-  });
-
-  it('ends once too many clients have stalled, the oldest first, but not while it reads', async () => {
-    const { client, watch, upstream } = await setUp(true);
-    withLimits({ watchStallMs: 100, proxyBacklogsBytesMax: 3 * limits.proxyWatchWindowBytes });
-    const [first, second, third] = [await watch(), await watch(), await watch()];
-    const stalls = vi.spyOn(BacklogMemory.prototype, 'addStalled').mock.calls;
-    let count = 0;
-    for (const [i, each] of [first, second, third].entries()) {
-      expect(upstream()).not.toContain('ended');
-      each.pause();
-      count += await putUntil(client, () => new Set(stalls.map(([end]) => end)).size > i);
-    }
-    for (const each of [first, second, third]) each.resume();
-    for (const each of [second, third]) await expectEvents(each, count);
-    await eventually(() => first.ended !== null);
-    expect(first.ended).toMatch(/gRPC status 14.*too.+many.+clients/);
-  });
-
-  it('survives a compaction that cancels an older watch of its stream', async () => {
-    const { client, url, token = '' } = await setUp(true);
-    const { revision } = await client.put('k/0', 'first');
-    const create = (watchId: number, startRevision: number) => ({
-      requestUnion: {
-        case: 'createRequest' as const,
-        value: { key: 'k/0', watchId, startRevision },
-      },
-    });
-    const requests = [create(1, revision + 1), create(2, revision + 32)];
-    const stream = kept(connect(url, { token })).rpc.watch(requests);
-    for (const watchId of [1, 2])
-      expect((await stream.next()).value).toMatchObject({ watchId, created: true });
-    await expireToken(client);
-    await put(client, 30, MIB);
-    await compact(client);
-    await put(client, 1);
-    const seen = { isCompacted: false, events: 0 };
-    for await (const { watchId, compactRevision, events } of stream) {
-      if (watchId === 1) seen.isCompacted ||= compactRevision > 0;
-      else seen.events += events.length;
-      if (seen.isCompacted && seen.events === 2) break;
-    }
-    expect(seen).toEqual({ isCompacted: true, events: 2 });
+    await eventually(() => paused.ended !== null);
+    expect(paused.ended).toEqual(INVALID_TOKEN);
   });
 
   it('ends with an error after a lost connection, so that its client logs in', async () => {
@@ -253,6 +192,30 @@ describe('a watch with an expired token', () => {
     await eventually(() => seen.ended !== null);
     expect([seen.events, seen.ended]).toEqual([[], INVALID_TOKEN]);
   });
+});
+
+it('paused clients with a token do not delay the events of a bystander', async () => {
+  const { client, url, token } = await setUp(true);
+  const watch = () => watchOverGrpc(url, { ...KEYS, prevKv: false, token });
+  for (const paused of await Promise.all(Array.from({ length: 140 }, watch))) paused.pause();
+  const bystander = await watch();
+  await put(client, 10, 20 * KIB);
+  await expectEvents(bystander, 10);
+});
+
+it('a watch with a token leaves a frozen member together with the reads', async () => {
+  const { client, clientUrls } = kept(await startEtcd({ auth: true, bcryptCost: 4 }));
+  const relays = await Promise.all([0, 1].map(() => startRelay(clientUrls[0] ?? '')));
+  for (const relay of relays) onTestFinished(() => relay[Symbol.dispose]());
+  const { url } = kept(await startProxy('grpc-proxy', `--endpoints=${relays.map((r) => r.url)}`));
+  const token = await logIn(client);
+  const seen = await watchOverGrpc(url, { ...KEYS, token });
+  onTestFinished(() => void vi.restoreAllMocks());
+  const checks = vi.spyOn(Upstream.prototype, 'problem').mock.settledResults;
+  relays[0]?.freeze();
+  await put(client, 1);
+  await expectEvents(seen, 1);
+  expect(checks.filter(({ value }) => value).length).toBeLessThan(2);
 });
 
 describe('a new watch with a token', () => {
@@ -269,10 +232,12 @@ describe('a new watch with a token', () => {
     });
   }
 
-  it('is refused, and its stream stays open, if the token expires during its creation', async () => {
+  it('ends with an error if the token expires during its creation', async () => {
     const { client, watch } = await setUp(true);
     afterCheck(() => expireToken(client));
-    expect((await watch()).ended).toBe('cancelled');
+    const seen = await watch();
+    await eventually(() => seen.ended !== null);
+    expect(seen.ended).toEqual(INVALID_TOKEN);
   });
 
   it('gets a write at its start revision that comes during its creation', async () => {
@@ -282,7 +247,7 @@ describe('a new watch with a token', () => {
     const seen = await watchOverGrpc(url, { ...KEYS, token, startRevision: revision + 1 });
     await put(client, 1);
     await expectEvents(seen, 2);
-    expect(upstream()).toEqual(['ended', 'live']);
+    expect(upstream()).toEqual(['live']);
   });
 });
 
@@ -295,9 +260,12 @@ describe('in a cluster, a watch with a token', () => {
     return { cluster, seen: await watchOverGrpc(url, { ...KEYS, token }) };
   }
 
-  it('survives a time without a leader after its token has expired', async () => {
+  it.each([
+    ['survives a long time without a leader', false],
+    ['that has expired ends with an error after a long time without a leader', true],
+  ])('%s', async (_, isExpired) => {
     const { cluster, seen } = await setUpCluster();
-    await expireToken(cluster.client);
+    if (isExpired) await expireToken(cluster.client);
     onTestFinished(() => void vi.restoreAllMocks());
     const checks = vi.spyOn(Upstream.prototype, 'problem').mock.settledResults;
     cluster.partition(...cluster.names.map((name) => [name]));
@@ -305,7 +273,8 @@ describe('in a cluster, a watch with a token', () => {
     cluster.heal();
     await cluster.leader();
     await put(cluster.client, 1);
-    await expectEvents(seen, 1);
+    await eventually(() => seen.events.length > 0 || seen.ended !== null);
+    expect([seen.events.length, seen.ended]).toEqual(isExpired ? [0, INVALID_TOKEN] : [1, null]);
   });
 
   it('leaves a member that is cut off from the others', async () => {

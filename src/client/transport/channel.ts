@@ -66,7 +66,7 @@ class GrpcChannel implements Channel {
     this.#channel = new grpc.Channel(targetOf(this.#address), credentials, {
       'grpc.max_receive_message_length': responseBytesMax,
       'grpc.max_send_message_length': -1,
-      'grpc-node.flow_control_window': options.windowBytes ?? WINDOW_BYTES,
+      'grpc-node.flow_control_window': WINDOW_BYTES,
       'grpc.initial_reconnect_backoff_ms': 50,
       'grpc.max_reconnect_backoff_ms': 1000,
       'grpc.dns_min_time_between_resolutions_ms': 1000,

@@ -6,11 +6,19 @@ import { shownKey } from '../../config/key-file.ts';
 import { orNull, type Schema } from '../embed/remote/schemas.ts';
 
 /** Ajv compiles each schema on its first use. Ours are constants, which it need not check. */
-const ajv = new Ajv({ verbose: true, allowUnionTypes: true, meta: false, validateSchema: false });
+const ajv = new Ajv({
+  allErrors: true,
+  verbose: true,
+  allowUnionTypes: true,
+  meta: false,
+  validateSchema: false,
+});
 
 /** Throws a `ValueError` unless the request body `value` matches `schema`. */
 export function validate(schema: Schema, value: unknown): void {
-  const [error] = ajv.validate(schema, value) ? [] : (ajv.errors ?? []);
+  const errors = ajv.validate(schema, value) ? [] : (ajv.errors ?? []);
+  // A misspelled field is also a missing one, but its own name shows the mistake.
+  const error = errors.find(({ keyword }) => keyword === 'additionalProperties') ?? errors[0];
   if (error !== undefined) throw new ValueError(textOf(error));
 }
 

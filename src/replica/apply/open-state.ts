@@ -4,9 +4,11 @@ import { AuthStore, type AuthStoreOptions } from '../../auth/auth-store.ts';
 import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../../base/buckets.ts';
 import { limits } from '../../base/limits.ts';
 import type { OrderPolicy } from '../../base/order-policy.ts';
-import type { Row, RuntimePorts, StagedRows } from '../../base/ports.ts';
+import type { Clock, Row, RuntimePorts, StagedRows } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
+import { behaviorOf } from '../../config/behavior.ts';
 import type { Settings } from '../../config/flags.ts';
+import { gateEnabled } from '../../config/kinds.ts';
 import { effective } from '../../config/start.ts';
 import { Lessor } from '../../lease/lessor.ts';
 import type { KeyIndex } from '../../mvcc/build-index.ts';
@@ -19,9 +21,14 @@ import { resumeSums } from './state-digest.ts';
 import { StateMachine } from './state-machine.ts';
 import type { V2Backend } from './v2-port.ts';
 
+/** With less than this part of the quota free, no slow client may delay a compaction. */
+const SPARE_QUOTA = 0.2;
+
 export interface StateOptions extends RuntimePorts {
   readonly config: Settings;
   readonly v2?: V2Backend;
+  /** The clock of real sockets, if a test can stop `clock`. */
+  readonly socketClock?: Clock | undefined;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
   readonly checkpointSizes?: StoreOptions['checkpointSizes'];
@@ -42,10 +49,13 @@ export async function openState(
   former: StateMachine | null = null,
 ): Promise<StateMachine> {
   const { config, clock, yieldToLoop, checkpointSizes, orderPolicy } = options;
-  const { compactionBatchLimit, electionTicks } = effective(config);
+  const { compactionBatchLimit, electionTicks, quotaBytes } = effective(config);
   resumeSums(rows);
   const store = await KvStore.open(rows, {
     compactionBatchLimit,
+    hashesCompactions:
+      gateEnabled(config.featureGates, 'CompactHashCheck') ||
+      !behaviorOf(config).skipsCompactionHash,
     yieldToLoop,
     index,
     checkpointSizes,
@@ -71,7 +81,18 @@ export async function openState(
       lessor,
       hub:
         former?.hub ??
-        new WatchHub(store, { yieldToLoop, monotonic: clock.monotonic, orderPolicy }),
+        new WatchHub(store, {
+          yieldToLoop,
+          monotonic: clock.monotonic,
+          orderPolicy,
+          isSpaceShort: () => !options.space((quotaBytes ?? 0) * SPARE_QUOTA),
+          afterGrace(end) {
+            const stop = (options.socketClock ?? clock).every(limits.watchStallMs, () => {
+              stop();
+              end();
+            });
+          },
+        }),
       counts: former?.counts ?? { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 },
       alarms: await Alarms.open(rows),
       auth,

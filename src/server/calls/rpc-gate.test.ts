@@ -168,7 +168,7 @@ describe('a stream', () => {
 });
 
 it('large requests are refused while requests in flight fill the memory budget', async () => {
-  const large = new Uint8Array(limits.admittedRequestBytesMax / 64);
+  const large = new Uint8Array(limits.requestsBytesMax / 64);
   const settlers: (() => void)[] = [];
   const slow: UnaryMethod = {
     ...echo,

@@ -34,6 +34,12 @@ export class ConnectionLimit {
 export function clientConnectionsMax(descriptors: number | null): number {
   const { connectionsMax, descriptorsReserved } = limits;
   if (descriptors === null) return connectionsMax;
-  const left = Math.max(Math.floor(descriptors / 2), descriptors - descriptorsReserved);
-  return Math.min(connectionsMax, left);
+  const left = descriptors - descriptorsReserved - peerConnectionsMax(descriptors);
+  return Math.min(connectionsMax, Math.max(Math.floor(descriptors / 2), left));
+}
+
+/** A leader needs a connection for each lease call that a follower forwards, as does the follower. */
+export function peerConnectionsMax(descriptors: number | null): number {
+  const share = Math.floor((descriptors ?? Number.POSITIVE_INFINITY) / 4);
+  return Math.min(limits.connectionsMax, Math.max(limits.peerConnectionsMin, share));
 }

@@ -10,7 +10,7 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 
 import { IS_POSIX } from '../../../test/support/posix.ts';
 import { limits } from '../../base/limits.ts';
 import { fairQueue } from '../../platform/clock.ts';
-import { ConnectionLimit, clientConnectionsMax } from './connection-limit.ts';
+import { ConnectionLimit, clientConnectionsMax, peerConnectionsMax } from './connection-limit.ts';
 import {
   type Listener,
   type ListenerHandlers,
@@ -286,7 +286,8 @@ describe('the connection limit', () => {
 
   it('reserves file descriptors for the WAL and the backend', () => {
     expect(clientConnectionsMax(1024)).toBe(512);
-    expect(clientConnectionsMax(10_000)).toBe(10_000 - limits.descriptorsReserved);
+    expect([1024, 10_000, 1_000_000].map(peerConnectionsMax)).toEqual([1000, 2500, 20_000]);
+    expect(clientConnectionsMax(10_000)).toBe(7500 - limits.descriptorsReserved);
     expect(clientConnectionsMax(1_000_000)).toBe(limits.connectionsMax);
     expect(clientConnectionsMax(null)).toBe(limits.connectionsMax);
   });

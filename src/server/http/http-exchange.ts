@@ -229,7 +229,7 @@ export function readBody(
       request.once('close', () => parts?.clear());
     }
     if (bytes > bytesMax) parts.clear();
-    else parts.add(chunk);
+    else parts.add(chunk, announced <= bytesMax ? announced : undefined);
   });
   request.on('end', () => {
     if (bytes > bytesMax) done(oversized(bytes, requestBytesMax + limits.grpcOverheadBytes));

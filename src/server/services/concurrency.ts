@@ -303,13 +303,13 @@ function followLeader(
   const { account } = caller;
   const queue: WatcherQueue<Watcher> | undefined =
     account && new WatcherQueue(account, (watcher) => hub.resume(watcher));
-  const flow = { catchUpBytesMax: responses.streamBytesMax, reportsStalls: false };
+  const flow = { catchUpBytesMax: responses.streamBytesMax, holdsWhileBlocked: false };
   let followed: Watcher | undefined;
   const take = (events: readonly Event[], watcher: Watcher): Event | 'later' | null => {
     followed = watcher;
     flow.catchUpBytesMax = responses.streamBytesMax;
     // A client that has read everything cannot stall, so it keeps its history while it waits.
-    flow.reportsStalls = output.bufferedBytes === 0 && account?.connection.unreadBytes === 0;
+    flow.holdsWhileBlocked = output.bufferedBytes === 0 && account?.connection.unreadBytes === 0;
     const turnBytes = queue?.leave(watcher) ?? 0;
     if (output.bufferedBytes > responses.streamBytesMax) {
       output.onDrain(() => hub.resume(watcher));
@@ -458,7 +458,7 @@ function follow(
   caller: Caller,
   { key, rangeEnd, from }: WatchRange,
   take: (events: readonly Event[], watcher: Watcher) => Event | 'later' | null,
-  flow: Pick<WatchSink, 'catchUpBytesMax' | 'reportsStalls'> = {},
+  flow: Pick<WatchSink, 'catchUpBytesMax' | 'holdsWhileBlocked'> = {},
 ): Promise<Event> {
   if (caller.cancelled) return Promise.reject(errors.contextCanceled);
   return new Promise((resolve, reject) => {

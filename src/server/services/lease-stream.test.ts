@@ -14,6 +14,7 @@ function open(width: number) {
   const stream = new KeepAliveStream(
     {
       width,
+      overlaps: { free: width },
       monotonic: () => time.nowMs,
       renew: ({ id }) =>
         new Promise((resolve, reject) => {

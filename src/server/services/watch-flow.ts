@@ -3,46 +3,33 @@
 import { WatcherQueue } from '../../base/flow/watcher-queue.ts';
 import { limits } from '../../base/limits.ts';
 import type { Message } from '../../base/message.ts';
-import type { Clock } from '../../base/ports.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { bytesOf } from '../../mvcc/recent-events.ts';
 import type { Watcher } from '../../mvcc/watcher.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Output } from '../calls/rpc.ts';
 import type { ServiceContext } from './context.ts';
-import { StallTimer } from './stall-timer.ts';
 
 export class WatchFlow {
   readonly #context: ServiceContext;
-  readonly #socketClock: Clock;
   readonly #account: Caller['account'];
   readonly #output: Output<Message>;
-  readonly #watchers: ReadonlyMap<Watcher, unknown>;
-  // The next three are created when a watcher first waits. Most streams never need them, and
+  // The next two are created when a watcher first waits. Most streams never need them, and
   // `h2StreamsTotalMax` leaves a stream less than 4 KiB of the heap.
   /** The watchers that wait for this stream's buffer to drain. */
   #blocked: Set<Watcher> | undefined;
   /** The watchers that wait for memory. */
   #queue: WatcherQueue<Watcher> | undefined;
-  #stallTimer: StallTimer | undefined;
   /**
    * The size limit of the batches in which a lagging watcher catches up. It is lowered when a batch
    * is refused memory, and doubles with each batch that is admitted.
    */
   #batchBytesMax = Number.POSITIVE_INFINITY;
 
-  constructor(
-    context: ServiceContext,
-    socketClock: Clock,
-    caller: Caller,
-    output: Output<Message>,
-    watchers: ReadonlyMap<Watcher, unknown>,
-  ) {
+  constructor(context: ServiceContext, caller: Caller, output: Output<Message>) {
     this.#context = context;
-    this.#socketClock = socketClock;
     this.#account = caller.account;
     this.#output = output;
-    this.#watchers = watchers;
   }
 
   get catchUpBytesMax(): number {
@@ -58,7 +45,6 @@ export class WatchFlow {
     if (bufferedBytes > 0 && bufferedBytes > this.#context.responses.streamBytesMax) {
       this.#queue?.leave(watcher);
       this.#resumeOnDrain(watcher);
-      this.#startStallTimer();
       return false;
     }
     return true;
@@ -70,7 +56,6 @@ export class WatchFlow {
     const account = this.#account;
     const bytes = account?.estimate(encodedBytes, pairs) ?? 0;
     if (account?.admit(bytes, turnBytes) === false) {
-      this.#startStallTimer();
       if (events[0]?.revision === events.at(-1)?.revision) {
         this.#queue ??= new WatcherQueue(account, (waiting) => this.#resume(waiting));
         this.#queue.wait(watcher, bytes);
@@ -97,16 +82,6 @@ export class WatchFlow {
     this.leave(watcher);
   }
 
-  close(): void {
-    this.#stallTimer?.stop();
-  }
-
-  /** Whether a watcher holds its history while it waits for the client or for memory. */
-  get #isWaiting(): boolean {
-    for (const { isHeld } of this.#watchers.keys()) if (isHeld) return true;
-    return false;
-  }
-
   #resumeOnDrain(watcher: Watcher): void {
     if (this.#blocked !== undefined) return void this.#blocked.add(watcher);
     const blocked = new Set([watcher]);
@@ -119,18 +94,5 @@ export class WatchFlow {
 
   #resume(watcher: Watcher): void {
     this.#context.replica.view().hub.resume(watcher);
-  }
-
-  #startStallTimer(): void {
-    this.#stallTimer ??= new StallTimer(this.#socketClock, {
-      output: this.#output,
-      account: this.#account,
-      isWaiting: () => this.#isWaiting,
-      onStall: () => {
-        const { hub } = this.#context.replica.view();
-        for (const watcher of this.#watchers.keys()) hub.stalled(watcher);
-      },
-    });
-    this.#stallTimer.start();
   }
 }

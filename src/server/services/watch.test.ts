@@ -7,6 +7,7 @@ import {
   startServices,
 } from '../../../test/support/services.ts';
 import { must } from '../../base/assert.ts';
+import { streamCount } from '../../base/flow/stream-count.ts';
 import { limits } from '../../base/limits.ts';
 import { OrderPolicy } from '../../base/order-policy.ts';
 import { EMPTY_KEY, type Key, keyFromText } from '../../base/types.ts';
@@ -459,12 +460,11 @@ describe('a slow client', () => {
     await compact(4);
   }
 
-  /** Reads one byte at a time for `ms`, just often enough not to count as stalled. */
+  /** Reads one byte a second for `ms`. */
   async function trickle(ms: number): Promise<void> {
-    const stepMs = 0.8 * limits.watchStallMs;
-    for (let passedMs = 0; passedMs < ms; passedMs += stepMs) {
+    for (let passedMs = 0; passedMs < ms; passedMs += 1000) {
       stream.output.bufferedBytes--;
-      await services.clock.advance(stepMs);
+      await services.clock.advance(1000);
       services.watch.tick(0);
     }
   }
@@ -477,11 +477,35 @@ describe('a slow client', () => {
 
   const COMPACTED = { watchId: 0, canceled: true, compactRevision: 4, revision: 0 };
 
-  it('that has stopped reading does not delay a compaction, which cancels its watch', async () => {
+  it.each([
+    ['a call waits for it', () => void services.replica.whenCompacted()],
+    ['another compaction follows', () => put('b').then(() => compact(5))],
+  ])('delays a compaction for only a second if %s', async (_, need) => {
     await compactUndelivered();
-    await services.clock.advance(limits.watchStallMs);
+    await need();
+    await services.clock.advance(limits.watchStallMs - 1);
+    expect(services.store.compactionPending).toBe(true);
+    await trickle(1000);
     expect(services.store.compactionPending).toBe(false);
+    expect(await drained()).toMatchObject([{ canceled: true }]);
+  });
+
+  it('delays a compaction for only a second if the quota is nearly used', async () => {
+    await begin({ settings: { quotaBackendBytes: 1_000_000 } });
+    await compactUndelivered();
+    await trickle(5000);
+    expect(services.store.compactionPending).toBe(true);
+    await put('b', 'x'.repeat(850_000));
+    await trickle(3000);
     expect(await drained()).toEqual([COMPACTED]);
+  });
+
+  it('that reads within that second keeps its watch', async () => {
+    await compactUndelivered();
+    const compacted = services.replica.whenCompacted();
+    await services.clock.advance(limits.watchStallMs - 1);
+    expect(await drained()).toMatchObject([{ revision: 4, events: { length: 3 } }]);
+    await compacted;
   });
 
   it('that keeps reading gets compacted events, with their previous values', async () => {
@@ -589,7 +613,7 @@ describe('a busy watch on a member that sends very many responses', () => {
   });
 
   it('gets its events before a cancellation due to compaction', async () => {
-    // The client must count as stalled before the pacer sends the events.
+    // The client must lose its history before the pacer sends the events.
     const { watchStallMs } = limits;
     Object.assign(limits, { watchStallMs: 1.25 });
     onTestFinished(() => void Object.assign(limits, { watchStallMs }));
@@ -597,6 +621,7 @@ describe('a busy watch on a member that sends very many responses', () => {
     stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     for (let i = 0; i < 2; i++) await put('a');
     await compact(7);
+    services.hub.needSpace();
     await services.clock.advance(limits.watchStallMs);
     expect(taken()).toEqual([]);
     stream.output.drain();
@@ -750,7 +775,7 @@ it.each([
 
 it('watches on large keys are refused once they exceed the memory budget, until other watches end', () => {
   const key = 'k'.repeat(4096);
-  const spy = vi.spyOn(limits, 'admittedRequestBytesMax', 'get').mockReturnValue(256 * key.length);
+  const spy = vi.spyOn(limits, 'requestsBytesMax', 'get').mockReturnValue(256 * key.length);
   onTestFinished(() => spy.mockRestore());
   const refusals = (count: number): string[] => {
     for (let i = 0; i < count; i++) create(key);
@@ -763,4 +788,23 @@ it('watches on large keys are refused once they exceed the memory budget, until 
   stream.input.close();
   stream = openStream();
   expect(refusals(257)).toHaveLength(1);
+});
+
+it('a full member refuses further watches on a stream, but not the first watch of a bystander', () => {
+  const before = streamCount.weight;
+  const spy = vi.spyOn(limits, 'h2StreamsTotalMax', 'get').mockReturnValue(before + 2);
+  onTestFinished(() => spy.mockRestore());
+  const refusals = (count: number): string[] => {
+    for (let i = 0; i < count; i++) create('k');
+    return stream.output.take().flatMap(({ cancelReason }) => cancelReason || []);
+  };
+  expect(refusals(6)).toEqual(["etcdserver: too many watches for the member's memory"]);
+  cancel(0);
+  expect(refusals(2)).toHaveLength(1);
+  const greedy = stream;
+  stream = openStream();
+  expect(refusals(2)).toHaveLength(1);
+  greedy.input.close();
+  expect(streamCount.weight).toBe(before);
+  expect(refusals(2)).toEqual([]);
 });

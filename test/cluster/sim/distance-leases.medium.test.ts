@@ -12,7 +12,7 @@ import { seededRandom } from '../../../src/platform/random.ts';
 import { LOCAL_CALLER } from '../../../src/server/calls/access.ts';
 import { outcomeOf, runningOn, started } from './three-members.ts';
 
-const WIDTH = limits.forwardedRenewalsMax;
+const WIDTH = limits.overlappedRenewalsMax;
 
 /** Three members, which are close together until `separate` is called. */
 async function threeMembers(settings: Partial<Settings> = {}) {
@@ -205,7 +205,7 @@ describe('a keep-alive stream at a follower', () => {
 });
 
 describe('a follower with many clients', () => {
-  it('forwards a limited number of renewals at once', async () => {
+  it('forwards the renewal of each stream at once', async () => {
     const three = await threeMembers();
     const ids = await three.grant(5 * WIDTH, 60);
     three.separate(200);
@@ -213,28 +213,21 @@ describe('a follower with many clients', () => {
     const streams = ids.map(() => openStream(three.followers[0]));
     for (const [i, { ask }] of streams.entries()) ask(ids.slice(i, i + 1));
     const ms = await three.msUntil(() => streams.every(({ responses }) => responses.length > 0));
-    expect([most(), Math.round(ms / 200)]).toEqual([WIDTH, 5]);
+    expect([most(), Math.round(ms / 200)]).toEqual([5 * WIDTH, 1]);
   });
 
-  it('refuses the renewals that have waited for a third of their TTL, and serves the others', async () => {
+  it('shares the overlapped renewals among its streams', async () => {
     const three = await threeMembers();
-    const ids = await three.grant(10 * WIDTH, 4);
+    const ids = await three.grant(4 * WIDTH, 60);
     three.separate(200);
-    const outcomes = await outcomeOf(three.cluster, three.followers[0], ({ lease }) =>
-      Promise.all(
-        ids.map((id) =>
-          lease.renew({ id }).then(
-            ({ ttl }) => ttl,
-            (error) => error,
-          ),
-        ),
-      ),
-    );
-    expect(new Set(outcomes as unknown[])).toEqual(new Set([4, errors.tooManyRequests]));
-    expect((outcomes as unknown[]).filter((outcome) => outcome === 4)).toHaveLength(7 * WIDTH);
+    const most = mostAtOnce(three, 'leaseKeepAlive');
+    const streams = [0, 1, 2, 3].map(() => openStream(three.followers[0]));
+    for (const [i, { ask }] of streams.entries()) ask(ids.slice(i * WIDTH, (i + 1) * WIDTH));
+    await three.msUntil(() => streams.every(({ responses }) => responses.length === WIDTH));
+    expect(most()).toBe(streams.length + WIDTH);
   });
 
-  it('delays a renewal by at most one round trip for a flood of other lease requests', async () => {
+  it('does not delay a renewal for a flood of other lease requests', async () => {
     const three = await threeMembers();
     const [id = 0n as LeaseId, ...others] = await three.grant(1000, 60);
     three.separate(200);
@@ -250,7 +243,7 @@ describe('a follower with many clients', () => {
     const { ask, responses } = openStream(follower);
     ask([id]);
     const ms = await three.msUntil(() => responses.length > 0);
-    expect([most(), Math.round(ms / 200)]).toEqual([limits.forwardedTtlsMax, 2]);
+    expect([most(), Math.round(ms / 200)]).toEqual([500, 1]);
   });
 });
 

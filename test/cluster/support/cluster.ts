@@ -7,7 +7,6 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { Message } from '../../compat/proto.ts';
 import { ProcessCluster } from '../../support/process-cluster.ts';
 import { until } from '../../support/until.ts';
 import { headerOf } from './api.ts';
@@ -232,11 +231,14 @@ export class Cluster extends ProcessCluster<Member> {
   }
 
   async #hashOf(member: Member, revision: number): Promise<string> {
-    const request: Message = { revision: `${revision}` };
+    const hashAt = (at: number) => member.api.call('Maintenance/HashKV', { revision: `${at}` });
     return until(
       `${member.name} (${member.program.label}) has revision ${revision}`,
       async () => {
-        const reply = await member.api.call('Maintenance/HashKV', request);
+        // At the compact revision, only a member that hashed the compaction has that hash.
+        const current = await hashAt(0);
+        const isCurrent = current.ok && headerOf(current.message).revision === revision;
+        const reply = isCurrent ? current : await hashAt(revision);
         if (!reply.ok) return null;
         const { hash, compact_revision } = reply.message;
         return `${String(hash)} from ${String(compact_revision ?? 0)}`;

@@ -120,7 +120,7 @@ const LIMITS: Record<string, Limit> = {
   },
   'Peer connections': {
     on: ({ name }) => name === 'plain',
-    lowered: { peerConnectionsMax: 0 },
+    lowered: { connectionsMax: 0 },
     async test({ etcd, warnings }) {
       const socket = connect(Number(new URL(`${etcd.peerUrls[0]}`).port), '127.0.0.1');
       onTestFinished(() => void socket.destroy());
@@ -223,13 +223,13 @@ const LIMITS: Record<string, Limit> = {
   },
   'Requests over 1 KiB that are in progress': refusing(
     unary,
-    { admittedRequestBytesMax: 0 },
+    { requestsBytesMax: 0 },
     (client) => client.write(2000),
     TOO_MANY,
   ),
   'Watched keys over 1 KiB': refusing(
     v3,
-    { admittedRequestBytesMax: 0 },
+    { requestsBytesMax: 0 },
     (client) => client.rpc(Watch.Watch, watchOf('k'.repeat(2000))),
     TOO_MANY,
   ),

@@ -231,7 +231,7 @@ export const USES: readonly Use[] = [
       const calls = peers.map(received);
       for (const { socket } of peers) socket.write('GET /version HTTP/1.1\r\nHost: peer\r\n\r\n');
       await reach(calls, ({ text }) => text.includes('etcdserver'));
-      await site.atPeak(site.openDescriptors(), limits.peerConnectionsMax);
+      await site.atPeak(site.openDescriptors(), limits.peerConnectionsMin);
     },
   },
   {
