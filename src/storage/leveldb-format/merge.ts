@@ -22,12 +22,21 @@ export type Run = readonly TableFile[];
 export function runsOf(listing: string): readonly Run[] {
   const [, ...levels] = listing.split(/^--- level \d+ ---$/m);
   const [levelZero = [], ...older] = levels.map((level) =>
-    [...level.matchAll(/^ (\d+):(\d+)\[/gm)].map(([, number = '', bytes]) => ({
+    [...level.matchAll(/^ (\d+):(\d+)\[(.*)/gm)].map(([, number = '', bytes, keys = '']) => ({
       number,
       bytes: Number(bytes),
+      span: spanOf(keys),
     })),
   );
   return [...levelZero.map((file) => [file]), ...older].filter((run) => run.length > 0);
+}
+
+/** Reads `'first' @ 5 : 1 .. 'last' @ 9 : 1]`, unless a key contains such a separator itself. */
+function spanOf(keys: string): TableFile['span'] {
+  const bounds = keys.split(/' @ \d+ : \d+(?: \.\. |\]$)/).slice(0, -1);
+  if (bounds.length !== 2) return undefined;
+  const unescaped = (_: string, hex: string): string => String.fromCharCode(Number(`0x${hex}`));
+  return bounds.map((quoted) => quoted.replace(/\\x(..)/g, unescaped).slice(1, 3));
 }
 
 /**
@@ -40,7 +49,11 @@ export function newestEntries(
   range: EntryRange,
   logged?: AsyncGenerator<Entries>,
 ): AsyncGenerator<Entries> {
-  const sources = runs.map((run) => entriesOf(directory, run, range));
+  // Opening a table decodes its whole index, so those of other buckets are left out.
+  const [from = '', to = ''] = [range.from, range.to].map((key) => key.toString('latin1', 0, 2));
+  const mayOverlap = ({ span: [first = from, last = to] = [] }: TableFile): boolean =>
+    first <= to && last >= from;
+  const sources = runs.map((run) => entriesOf(directory, run.filter(mayOverlap), range));
   return mergeNewest(logged === undefined ? sources : [...sources, logged]);
 }
 

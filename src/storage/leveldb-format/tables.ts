@@ -13,6 +13,8 @@ import type { EntryRange } from './entries.ts';
 export interface TableFile {
   readonly number: string;
   readonly bytes: number;
+  /** The first two bytes of the first and the last key, which name their buckets, if known. */
+  readonly span?: readonly string[] | undefined;
 }
 
 export function tableName({ number }: TableFile): string {
