@@ -88,6 +88,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} serves a rebuilt backend that it could not verify"
           action: Compare it with a peer (endpoint hashkv --cluster) or a backup, then restart it.
+      - alert: EtcdCertificateExpiring
+        expr: etcd_ext_certificate_expiry_timestamp_seconds{job=~".*etcd.*"} - time() < 30 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.common_name }} in {{ $labels.file }} of {{ $labels.instance }} expires within 30 days"
+          action: Renew it, or remove a CA that is no longer needed. The member reloads the file.
       - alert: EtcdBackupTooOld
         # Members without --ext-backup-dir have neither series. A backup dated in the future has no known age.
         expr: >-

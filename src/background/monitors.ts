@@ -1,6 +1,6 @@
 /**
  * Runs a member's periodic background checks of the cluster version, downgrades, corruption across
- * members, the peers' permission rules, and file descriptors.
+ * members, the peers' permission rules, file descriptors and certificates.
  */
 
 import type { Boundary } from '../base/boundary.ts';
@@ -29,6 +29,7 @@ interface MonitorsDeps {
   readonly replica: ReplicaReads & ReplicaWrites & ReplicaPeers;
   readonly peers: Pick<PeerClient, 'hashKv' | 'version'>;
   readonly metrics: Pick<RepairMetrics, 'olderAuthPeers'>;
+  readonly checkCertificates: () => void;
   readonly requestTimeoutMs: number;
   readonly clusterVersion: ClusterVersion;
   readonly boundary: Boundary;
@@ -58,7 +59,10 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
     }
   };
   const checksCompactions = gateEnabled(config.featureGates, 'CompactHashCheck');
-  const files = (): void => checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
+  const files = (): void => {
+    checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
+    deps.checkCertificates();
+  };
   const countOlderPeers = authRulesCheck(replica, deps.peers, log);
   let olderPeers = 0;
   const tasks = {
@@ -70,7 +74,7 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
         deps.metrics.olderAuthPeers.set(olderPeers);
       },
     }),
-    'file descriptors': new Periodic({
+    files: new Periodic({
       intervalMs: FD_CHECK_INTERVAL_MS,
       run: async () => files(),
     }),

@@ -120,7 +120,7 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
           throw error;
         },
       );
-      const observation = new Observation(resolved, log, boundary);
+      const observation = new Observation(resolved, log, boundary, security.certificateFiles());
       const given = { ...options, config: resolved };
       const { clientUrls, peerUrls, unref, severClients } = frontend;
       const listening = (member: AssembledMember): Member =>

@@ -22,6 +22,7 @@ export interface Security {
   readonly forPeers: () => ServerTls;
   /** The TLS configuration for dialing peers. */
   readonly toPeers: () => ClientTls;
+  readonly certificateFiles: () => readonly string[];
   /**
    * `logPeerSettings` and `logClientSettings` log the TLS settings of the peer and the client
    * listeners at startup. Each is called just before those listeners are opened.
@@ -64,6 +65,14 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       return serverTls(peer(), 'peer', !peer().skipClientSanVerify);
     }),
     toPeers: once(() => new ClientTls(peer(), { log, now })),
+    certificateFiles() {
+      const files = [client(), peer()].flatMap((info) => [
+        info.certFile,
+        info.clientCertFile,
+        info.trustedCaFile,
+      ]);
+      return [...new Set(files)].filter((file) => file !== '');
+    },
     logPeerSettings() {
       const unknown = unknownSuite(config.cipherSuites);
       if (unknown !== null) throw new TlsError(`unexpected TLS cipher suite ${goQuote(unknown)}`);

@@ -140,6 +140,10 @@ export class Vec<L extends string, I> {
     this.#series.delete(this.#keyOf(labels));
   }
 
+  clear(): void {
+    this.#series.clear();
+  }
+
   /** Returns all series, sorted by label values. */
   entries(): readonly (readonly [labels: LabelValues, item: I])[] {
     return [...this.#series].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry);

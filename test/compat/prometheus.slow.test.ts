@@ -329,6 +329,28 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(handling).toBeLessThan(putSeconds);
   });
 
+  it('raises an alert in the last 30 days of a certificate, and after them', async () => {
+    const days = { expired: -1, soon: 29, later: 31 };
+    const test = {
+      interval: '1m',
+      input_series: Object.entries(days).map(([file, left]) => ({
+        series: `etcd_ext_certificate_expiry_timestamp_seconds{job="etcd",file="${file}"}`,
+        values: `${left * 86_400}x10`,
+      })),
+      promql_expr_test: [
+        {
+          expr: 'count by (file) (ALERTS{alertname="EtcdCertificateExpiring",alertstate="firing"})',
+          eval_time: '5m',
+          exp_samples: ['expired', 'soon'].map((file) => ({
+            labels: `{file="${file}"}`,
+            value: 1,
+          })),
+        },
+      ],
+    };
+    expect(await testRules(test, ['rules.yml'])).toContain('SUCCESS');
+  });
+
   it('raises alerts for backups that are old, missing, future-dated or failing', async () => {
     const age = 'time() - etcd_ext_backup_last_success_timestamp_seconds';
     expect(await query(`${age} < etcd_ext_backup_interval_seconds`)).toHaveLength(3);

@@ -40,7 +40,7 @@ export interface CertificateOptions {
   readonly usages?: readonly string[];
   readonly serial?: Buffer;
   readonly isSerialNegative?: boolean;
-  /** Days from now; the default is from yesterday to ten days ahead. */
+  /** Days from now; the default is from yesterday to 100 days ahead. */
   readonly validDays?: readonly [number, number];
   readonly isAuthority?: boolean;
   readonly unknownCritical?: boolean;
@@ -156,7 +156,7 @@ export class Authority implements Certificate {
   }
 
   #sign(publicKey: KeyObject, options: CertificateOptions): string {
-    const [from, to] = options.validDays ?? [-1, 10];
+    const [from, to] = options.validDays ?? [-1, 100];
     const { extensions: change = (usual) => usual } = options;
     const signer = signerOf(this.keys.privateKey, options);
     const { issuerSerial: serial } = options;

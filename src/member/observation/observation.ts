@@ -38,6 +38,7 @@ import {
   showSpaceWarning,
 } from './backend.ts';
 import { callObserver, grpcMethods } from './calls.ts';
+import { observeCertificates } from './certificates.ts';
 import { type Observed, readGauges } from './gauges.ts';
 import { peerObserver } from './peers.ts';
 import { replicaObserver } from './replica.ts';
@@ -60,6 +61,7 @@ export class Observation {
   readonly defragmentation: DefragmentationObserver;
   /** `null` unless tracing is enabled. */
   readonly tracer: Tracer | null;
+  readonly checkCertificates: () => void;
   readonly #metrics: Metrics;
   #rendering: Promise<string> | null = null;
   #stopObserving: (() => void) | null = null;
@@ -68,7 +70,12 @@ export class Observation {
   readonly #slow: SlowRequests;
   readonly #boundary: Boundary;
 
-  constructor(config: Settings, log: Log, boundary: Boundary) {
+  constructor(
+    config: Settings,
+    log: Log,
+    boundary: Boundary,
+    certificateFiles: readonly string[] = [],
+  ) {
     const metrics = createMetrics({
       serverVersion: SERVER_VERSION,
       features: featureGateNames.map((name) => ({
@@ -99,6 +106,7 @@ export class Observation {
     this.maintenance = guard(maintenanceObserver(metrics));
     this.watch = guard(watchObserver(metrics));
     this.tracer = openTracer(config, log, boundary);
+    this.checkCertificates = observeCertificates(certificateFiles, metrics, log);
     const path = `${effective(config).memberDir}/snap/db`;
     this.defragmentation = guard(defragmentationObserver(metrics, log, path));
     metrics.server.quotaBackendBytes.set(shownQuota(config));
