@@ -77,11 +77,11 @@ describe('the request memory budget', () => {
     const { hold, lost } = holders(budget);
     expect(budget.admit(10 * STEP)).toBe(true);
     hold('small', 500);
-    hold('large', 2000);
-    hold('small too', 500);
+    hold('large', STEP + 1);
+    hold('small too', STEP);
     expect([lost, budget.admit(2000), budget.admit(1000)]).toEqual([['large'], false, true]);
     budget.release(10 * STEP);
-    hold('later', 2000);
+    hold('later', STEP + 1);
     expect([lost, budget.admit(2000)]).toEqual([['large'], true]);
   });
 

@@ -2,7 +2,7 @@
  * Memory budgets for requests. Those for responses are in `response-memory.ts`.
  *
  * A holder is one partially received request. When it needs room, the holders that have stalled
- * longest are evicted. A complete request cannot be evicted, so while those fill the budget, a new
+ * longest are evicted. A complete request cannot be evicted, so while those fill the budget, a large
  * request is refused at its first bytes.
  *
  * A large request reserves its declared length, and for a moment no other reservation evicts it. So
@@ -57,8 +57,9 @@ export class MemoryBudget {
 
   /** Admits a complete request unless the budget is full, so also the one that crosses the limit. */
   admit(bytes: number): boolean {
-    if (this.#refuses(bytes)) return false;
-    if (MemoryBudget.counts(bytes)) this.#admittedBytes += bytes;
+    if (!MemoryBudget.counts(bytes)) return true;
+    if (this.#isFull) return false;
+    this.#admittedBytes += bytes;
     return true;
   }
 
@@ -94,15 +95,16 @@ export class MemoryBudget {
     }
   }
 
-  #refuses(bytes: number): boolean {
-    return MemoryBudget.counts(bytes) && this.#admittedBytes >= this.#options.bytesMax;
+  get #isFull(): boolean {
+    return this.#admittedBytes >= this.#options.bytesMax;
   }
 
-  #hold(holder: Holder, bytes: number, declared = Number.POSITIVE_INFINITY): void {
-    const isLarge = bytes > limits.memoryStepBytes && Number.isFinite(declared);
-    const charged = isLarge ? declared : bytes;
-    const reserves = isLarge && charged > holder.charged;
-    if (charged > holder.charged && this.#refuses(charged)) return this.#evict(holder);
+  #hold(holder: Holder, bytes: number, declared?: number): void {
+    const isLarge = bytes > limits.memoryStepBytes;
+    const charged = isLarge ? (declared ?? bytes) : bytes;
+    const grows = isLarge && charged > holder.charged;
+    if (grows && this.#isFull) return this.#evict(holder);
+    const reserves = grows && declared !== undefined;
     if (reserves) holder.reservedUntilMs = performance.now() + RESERVATION_MS;
     const more = bytes - holder.bytes;
     this.#bytes += charged - holder.charged;
@@ -179,7 +181,7 @@ export class ReassemblyBuffer {
   }
 
   /** Appends a chunk. `total` is the final size, if known, and caps the buffer's growth. */
-  add(chunk: Uint8Array, total = Number.POSITIVE_INFINITY): void {
+  add(chunk: Uint8Array, total?: number): void {
     if (this.#isEvicted || chunk.length === 0) return;
     const length = this.#length + chunk.length;
     this.#hold(length, total);
@@ -187,8 +189,8 @@ export class ReassemblyBuffer {
     if (length > this.#buffer.length) {
       // If the final size is known, grow faster so that most bytes are never copied again. The
       // operating system commits only the pages that are written.
-      const growth = total === Number.POSITIVE_INFINITY ? 2 : 8;
-      const capacity = Math.min(growth * this.#buffer.length, total);
+      const growth = total === undefined ? 2 : 8;
+      const capacity = Math.min(growth * this.#buffer.length, total ?? Number.POSITIVE_INFINITY);
       const larger = Buffer.allocUnsafeSlow(Math.max(length, capacity));
       this.#buffer.copy(larger, 0, 0, this.#length);
       this.#buffer = larger;

@@ -120,12 +120,13 @@ const LIMITS: Record<string, Limit> = {
   },
   'Peer connections': {
     on: ({ name }) => name === 'plain',
-    lowered: { connectionsMax: 0 },
+    lowered: { connectionsMax: 2 },
     async test({ etcd, warnings }) {
-      const socket = connect(Number(new URL(`${etcd.peerUrls[0]}`).port), '127.0.0.1');
-      onTestFinished(() => void socket.destroy());
-      await once(socket.resume(), 'close');
-      expect(warnings.join('\n')).toMatch(/^refused a peer connection .*the limit of 0/m);
+      const port = Number(new URL(`${etcd.peerUrls[0]}`).port);
+      const sockets = [0, 1, 2].map(() => connect(port, '127.0.0.1').resume());
+      for (const socket of sockets) onTestFinished(() => void socket.destroy());
+      await Promise.race(sockets.map((socket) => once(socket, 'close')));
+      expect(warnings.join('\n')).toMatch(/^refused a peer connection .*the limit of 2/m);
     },
   },
   'Concurrent TLS handshakes': {
