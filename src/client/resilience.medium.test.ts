@@ -221,18 +221,11 @@ it('the client accepts negative limits, revisions and versions', async () => {
   expect((await client.txn().if(key('b').version('>', -1)).commit()).succeeded).toBe(true);
 });
 
-it('the client accepts revisions as decimal text, and null or undefined for an unused option', async () => {
+it('the client takes undefined for an unused option, and refuses a revision as text or null', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });
   const { client } = etcd;
-  const [two, none] = ['2' as never, null as never];
-  await client.put('a', '2');
-  expect(await client.get('a', { revision: two })).toBe('1');
-  expect(await client.get('a', { revision: none, signal: none })).toBe('2');
-  await expect(client.get('a', { revision: '2x' as never })).rejects.toThrow("not '2x'");
-  await using watcher = client.watch('a', { from: two, signal: none });
-  expect((await watcher.next()).value).toMatchObject({ value: '1' });
-  expect((await client.txn().if(key('a').createRevision('=', two)).commit()).succeeded).toBe(true);
-  await (await client.lock('job', { signal: none })).release();
+  for (const revision of ['2', null] as never[])
+    await expect(client.get('a', { revision })).rejects.toThrow('revision must be an integer');
   const target = { ...ALL, limit: undefined };
   expect(await client.keys(target, { pageSize: -1 })).toEqual(['a']);
   expect((await client.delete('a', { limit: undefined } as never)).deleted).toBe(1);

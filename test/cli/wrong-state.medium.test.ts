@@ -203,8 +203,8 @@ it.each([
     1,
     /none: no such file or directory","hint":"correct/,
   ],
-  ['dev --port=0 --seed=DIR/none.yml', 1, /none.yml'\nHint: Correct the path/],
-  ['run --seed=DIR/none.db -- true', 1, /none.db'\nHint: Correct the path/],
+  ['dev --port=0 --seed=DIR/none.yml', 1, /^Hint: Correct the path.*\n.*none.yml'/],
+  ['run --seed=DIR/none.db -- true', 1, /^Hint: Correct the path.*\n.*none.db'/],
 ])(
   'etcd-node %s prints the requested text or a hint, with the right exit code',
   async (line, code, text) => {

@@ -92,7 +92,7 @@ it('etcd-node dev fails if the --port is in use, and finds a free port without t
   const { port } = new URL(url);
   const second = start([...ETCD, 'dev', `--port=${port}`]);
   expect((await second.end()).code).toBe(1);
-  expect(second.log).toBe(`listen tcp 127.0.0.1:${port}: bind: address already in use\n`);
+  expect(second.log).toBe(`Error: listen tcp 127.0.0.1:${port}: bind: address already in use\n`);
   // Whether etcd's own port is free is not known here.
   const third = await ready();
   expect(third.url).not.toBe(url);

@@ -210,7 +210,7 @@ describe('options', () => {
     [{ tls: true, listenClientUrls: ['http://127.0.0.1:0'] }, /^tls: true requires an https URL/],
     [{ auth: { password: 'x' } }, /^auth has no option password, only rootPassword, users$/],
     [{ auth: { users: { app: {} } } }, /^auth.users.app needs a password$/],
-    [{ logger: 'loud' }, /^unknown logger option/],
+    [{ logger: 'loud' }, /^option logger must be a logger/],
     [null, /^options must be an object such as { name: 'a' }, not null$/],
     [2379, /^options must be an object such as { name: 'a' }, not a number$/],
     [{ heartbeatInterval: 0.5 }, /^option heartbeatInterval must be a whole number, not 0.5$/],

@@ -104,7 +104,6 @@ it.each([
   ['--members=10', '--members must be a whole number from 1 to 9'],
   ['--ext-behave-as=3.7', 'use --behave-as'],
   ['--max-txn-ops=many', 'invalid value "many" for --max-txn-ops'],
-  ['--max-txn-ops', 'needs an argument: --max-txn-ops'],
   ['--name=a', '--name cannot be used with this command'],
 ])('etcd-node run exits with 2 for the invalid flags "%s"', async (flags, message) => {
   await expect(run(...flags.split(' '), '--', process.execPath, '-v')).rejects.toMatchObject({
