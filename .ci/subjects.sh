@@ -38,7 +38,7 @@ affects() {
     .ci/long | .ci/passed.txt) false ;;
     .github/* | docs/decisions/* | bench/README.md | bench/results/*) [ "$1" = project ] ;;
     test/compat/README.md) [ "$1" = etcd-e2e ] ;;
-    docs/*.md) [[ $1 =~ ^(cluster|simulation|kit|lab-check|package|install|project)$ ]] ;;
+    docs/*.md) [[ $1 =~ ^(dcs|cluster|simulation|kit|lab-check|package|install|project)$ ]] ;;
     *.md) [ "$1" = project ] ;;
     bench/*) [[ $1 =~ ^(speed|project)$ ]] ;;
     *.*.test.ts) subject_of "$2" && [ "$1" = "$SUBJECT" ] ;;
