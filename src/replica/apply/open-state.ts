@@ -48,8 +48,8 @@ export async function openState(
   index: KeyIndex | null = null,
   former: StateMachine | null = null,
 ): Promise<StateMachine> {
-  const { config, clock, yieldToLoop, checkpointSizes, orderPolicy } = options;
-  const { compactionBatchLimit, electionTicks, quotaBytes } = effective(config);
+  const { config, yieldToLoop, checkpointSizes } = options;
+  const { compactionBatchLimit, electionTicks } = effective(config);
   resumeSums(rows);
   const store = await KvStore.open(rows, {
     compactionBatchLimit,
@@ -79,20 +79,7 @@ export async function openState(
       rows,
       store,
       lessor,
-      hub:
-        former?.hub ??
-        new WatchHub(store, {
-          yieldToLoop,
-          monotonic: clock.monotonic,
-          orderPolicy,
-          isSpaceShort: () => !options.space((quotaBytes ?? 0) * SPARE_QUOTA),
-          afterGrace(end) {
-            const stop = (options.socketClock ?? clock).every(limits.watchStallMs, () => {
-              stop();
-              end();
-            });
-          },
-        }),
+      hub: former?.hub ?? openHub(store, options),
       counts: former?.counts ?? { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 },
       alarms: await Alarms.open(rows),
       auth,
@@ -120,4 +107,22 @@ export async function loadBucket(
     if (last === undefined || page.length < limits.scanPageRowsMax) return;
     from = `${last.key}\x00` as RowKey;
   }
+}
+
+/** The hub outlives a state machine, so its callbacks must not share a scope with one. */
+function openHub(store: KvStore, options: StateOptions): WatchHub {
+  const { config, clock, socketClock = clock, yieldToLoop, orderPolicy, space } = options;
+  const spareBytes = (effective(config).quotaBytes ?? 0) * SPARE_QUOTA;
+  return new WatchHub(store, {
+    yieldToLoop,
+    monotonic: clock.monotonic,
+    orderPolicy,
+    isSpaceShort: () => !space(spareBytes),
+    afterGrace(end) {
+      const stop = socketClock.every(limits.watchStallMs, () => {
+        stop();
+        end();
+      });
+    },
+  });
 }

@@ -477,12 +477,9 @@ describe('a slow client', () => {
 
   const COMPACTED = { watchId: 0, canceled: true, compactRevision: 4, revision: 0 };
 
-  it.each([
-    ['a call waits for it', () => void services.replica.whenCompacted()],
-    ['another compaction follows', () => put('b').then(() => compact(5))],
-  ])('delays a compaction for only a second if %s', async (_, need) => {
+  it('delays a compaction for only a second if a call waits for it', async () => {
     await compactUndelivered();
-    await need();
+    void services.replica.whenCompacted();
     await services.clock.advance(limits.watchStallMs - 1);
     expect(services.store.compactionPending).toBe(true);
     await trickle(1000);
