@@ -110,7 +110,7 @@ export async function loadBucket(
 }
 
 /** The hub outlives a state machine, so its callbacks must not share a scope with one. */
-function openHub(store: KvStore, options: StateOptions): WatchHub {
+function openHub(store: KvStore, options: Omit<StateOptions, 'random'>): WatchHub {
   const { config, clock, socketClock = clock, yieldToLoop, orderPolicy, space } = options;
   const spareBytes = (effective(config).quotaBytes ?? 0) * SPARE_QUOTA;
   return new WatchHub(store, {
