@@ -26,11 +26,15 @@ it('the kept logs lack the passwords in logged commands, and keep the other line
     'DETAIL:  The failed archive command was: push -p Secret-1 pg_wal/1',
     "ERROR: Failed to execute ['/bin/move', 'Secret-2', 'on_start']",
     'INFO: connecting to postgres://copy:Secret-3@db1 with password=Secret-4',
+    'INFO: Trying to archive 000000010000000000000001: push -p Secret-5',
+    'INFO: Trying to fetch the missing wal: pull -p Secret-6',
     'INFO: no action. I am (pg1), the leader with the lock',
   ];
   writeFileSync(join(dir, 'pg1.log'), lines.join('\n'));
   await keepLogs(dir, join(dir, 'kept.'));
   const kept = readFileSync(join(dir, 'kept.pg1.log'), 'utf8');
   expect(kept).not.toContain('Secret');
-  expect(kept).toMatch(/was: push\n.*\/bin\/move.*\n.*db1.*\n.*the leader with the lock$/);
+  expect(kept).toMatch(
+    /was: push\n.*\/bin\/move.*\n.*db1.*\n.*: push\n.*: pull\n.*the leader with the lock$/,
+  );
 });
