@@ -2,6 +2,7 @@ import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { withoutArguments } from '../observe/timeline.ts';
 import { keepLogs, postgresErrorIn } from './logs.ts';
 
 const FORKED = 'new timeline 2 forked off current database system timeline 1';
@@ -37,4 +38,14 @@ it('the kept logs lack the passwords in logged commands, and keep the other line
   expect(kept).toMatch(
     /was: push\n.*\/bin\/move.*\n.*db1.*\n.*: push\n.*: pull\n.*the leader with the lock$/,
   );
+});
+
+it.each([
+  ['INFO: Running custom bootstrap script: init -p Secret', 'script: init'],
+  ['ERROR: post_init script fill -p Secret returned non-zero code 1', 'fill returned non-zero'],
+  ["ERROR: callback move -p Secret 'on_start' primary main failed", 'callback move failed'],
+  ['ERROR: Exception when calling `drain -p Secret`: OSError()', 'calling `drain'],
+])('the line "%s" is kept without the arguments of its command', (line, rest) => {
+  expect(withoutArguments(line)).toContain(rest);
+  expect(withoutArguments(line)).not.toContain('Secret');
 });

@@ -127,7 +127,7 @@ export function decisionIn(line: string): string | undefined {
 /** Removes the arguments, which may be secrets, from the command lines that Patroni logs. */
 export const withoutArguments = (text: string): string =>
   text.replace(
-    /(Failed to execute \[?|using method \S+: |script `|before_stop command `|archive command was: |_command "|Trying to (?:archive \S+|fetch the missing wal): )(\S+) .*?( exited with.*)?$/,
+    /(Failed to execute \[?|using method \S+: |script `|before_stop command `|archive command was: |_command "|Trying to (?:archive \S+|fetch the missing wal): |bootstrap script: |post_init script |when calling `|ERROR: callback )(\S+) .*?( exited with.*| returned non-zero.*| failed)?$/,
     '$1$2$3',
   );
 
