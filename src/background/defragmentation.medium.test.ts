@@ -1,5 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { type Etcd, startCluster, startEtcd } from '../index.ts';
+import { startCluster, startEtcd } from '../../test/support/kit.ts';
+import type { Etcd } from '../index.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 
 const KIB = 1024;

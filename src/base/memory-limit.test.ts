@@ -25,7 +25,7 @@ it.each([
 
 it("a member raises NOSPACE before its key index exceeds the container's memory limit", async () => {
   reportLimit(128 * MIB);
-  const { startEtcd } = await import('../index.ts');
+  const { startEtcd } = await import('../../test/support/kit.ts');
   await using etcd = await startEtcd();
   const fill = async (): Promise<void> => {
     for (let i = 0; i < 500; i++) await etcd.client.put(`${i}`.padEnd(30_000), 'v');

@@ -4,8 +4,9 @@ import type { AddressInfo } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { clientStories, type Subject } from '../../test/support/client-stories.ts';
+import { startCluster, startEtcd } from '../../test/support/kit.ts';
 import { must } from '../base/assert.ts';
-import { connect, type EtcdClient, key, startCluster, startEtcd } from '../index.ts';
+import { connect, type EtcdClient, key } from '../index.ts';
 
 async function inMemory(): Promise<Subject> {
   const cluster = await startCluster(1, { memory: true });

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
-import { op, startEtcd } from '../index.ts';
+import { startEtcd } from '../../test/support/kit.ts';
+import { op } from '../index.ts';
 
 it('the client refuses an unknown call option, and accepts one that is undefined', async () => {
   await using etcd = await startEtcd();

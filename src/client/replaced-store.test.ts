@@ -1,7 +1,8 @@
 // The store behind an endpoint is replaced by one whose revision is already higher.
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { startEtcd } from '../../test/support/kit.ts';
 import { startRelay } from '../../test/support/relay.ts';
-import { connect, type Etcd, RevisionRollbackError, startEtcd } from '../index.ts';
+import { connect, type Etcd, RevisionRollbackError } from '../index.ts';
 
 const ALL = { prefix: '' };
 

@@ -1,5 +1,6 @@
 import { runInNewContext } from 'node:vm';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { startEtcd } from '../../test/support/kit.ts';
 import { startRelay } from '../../test/support/relay.ts';
 import type { Key } from '../base/types.ts';
 import {
@@ -9,7 +10,6 @@ import {
   type EtcdOptions,
   key,
   RevisionRollbackError,
-  startEtcd,
 } from '../index.ts';
 import { seededRandom } from '../platform/random.ts';
 import { keyOf, keyTextOf } from './kv/pairs.ts';

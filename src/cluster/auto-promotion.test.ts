@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest';
-import { type EtcdCluster, startCluster } from '../index.ts';
+import { startCluster } from '../../test/support/kit.ts';
+import type { EtcdCluster } from '../index.ts';
 import { silentLog } from '../log/log.ts';
 import { createAutoPromotion } from './auto-promotion.ts';
 

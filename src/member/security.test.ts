@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
-import { type Etcd, startEtcd } from '../kit/embed/member.ts';
+import { startEtcd } from '../../test/support/kit.ts';
+import type { Etcd } from '../kit/embed/member.ts';
 import type { EtcdOptions } from '../kit/embed/options.ts';
 
 const HTTPS = ['https://127.0.0.1:0'];

@@ -1,6 +1,6 @@
 import { Gauge, type OpenMetricsContentType, Registry } from 'prom-client';
 import { expect, it } from 'vitest';
-import { startEtcd } from '../index.ts';
+import { startEtcd } from '../../test/support/kit.ts';
 
 it('metricsRegistry() shows current values, resets without affecting /metrics, and is readable after close', async () => {
   await using etcd = await startEtcd();

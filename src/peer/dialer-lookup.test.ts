@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { startEtcd } from '../index.ts';
+import { startEtcd } from '../../test/support/kit.ts';
 import { systemClock } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { PeerClient } from './client.ts';

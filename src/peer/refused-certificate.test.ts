@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
+import { startEtcd } from '../../test/support/kit.ts';
 import { configFromOptions } from '../config/options.ts';
-import { startEtcd } from '../index.ts';
 import { silentLog } from '../log/log.ts';
 import { systemClock } from '../platform/clock.ts';
 import { ClientTls } from '../tls/client-tls.ts';

@@ -3,8 +3,8 @@ import { mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { type CtlInput, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
+import { startEtcd } from '../support/kit.ts';
 
 const etcd = await startEtcd({ enableV2: true, bcryptCost: 4 });
 const scratch = await mkdtemp(join(tmpdir(), 'ctl-bytes-'));

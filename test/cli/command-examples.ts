@@ -11,7 +11,8 @@ import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { program as etcdctlV2 } from '../../src/cli/etcdctl/v2/program.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 export const TOOLS = { etcdctl, v2: etcdctlV2, etcdutl };
 export type Tool = keyof typeof TOOLS;

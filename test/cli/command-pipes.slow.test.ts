@@ -3,8 +3,8 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { Fifo } from '../support/fifo.ts';
+import { startEtcd } from '../support/kit.ts';
 import { COMMANDS, EXAMPLES } from './command-examples.ts';
 import { checkPipesAndTimeouts } from './command-pipes.ts';
 

@@ -9,8 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { allFlags } from '../../src/cli/commands/command.ts';
-import { startEtcd } from '../../src/index.ts';
 import { Fifo } from '../support/fifo.ts';
+import { startEtcd } from '../support/kit.ts';
 import { COMMANDS, EXAMPLES } from './command-examples.ts';
 
 const BROKEN_PIPE = 141;

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 it('the built package loads dependencies from node_modules, and only when they are needed', async () => {
   const script = `

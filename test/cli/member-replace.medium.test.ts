@@ -4,8 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
-import { type Etcd, startCluster } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { runCommand } from '../support/command.ts';
+import { startCluster } from '../support/kit.ts';
 
 async function start(settings: { extAuditLogPath?: string } = {}) {
   const cluster = await startCluster(3, {

@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 const [ETCD, ETCDCTL] = [resolve('dist/etcd.js'), resolve('dist/etcdctl.js')];
 const isRoot = process.getuid?.() === 0;

@@ -6,7 +6,8 @@ import { open } from 'node:fs/promises';
 import { text } from 'node:stream/consumers';
 import { expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 function etcdctl(etcd: Etcd, words: readonly string[], stdout: 'pipe' | number = 'pipe') {
   const flags = [`--endpoints=${etcd.clientUrls[0]}`, '--dial-timeout=1m', '--command-timeout=1m'];

@@ -5,9 +5,10 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
-import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { Authority } from '../support/certificates.ts';
 import { runCommand } from '../support/command.ts';
+import { startCluster, startEtcd } from '../support/kit.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 

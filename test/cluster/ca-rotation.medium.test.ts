@@ -4,8 +4,9 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { connect, startEtcd } from '../../src/index.ts';
+import { connect } from '../../src/index.ts';
 import { Authority, type Certificate } from '../support/certificates.ts';
+import { startEtcd } from '../support/kit.ts';
 import { freePort } from '../support/ports.ts';
 
 async function planMember(name: string) {

@@ -8,8 +8,9 @@ import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
-import { connect, startCluster } from '../../src/index.ts';
+import { connect } from '../../src/index.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
+import { startCluster } from '../support/kit.ts';
 import { RECIPES } from './certificate-tools.ts';
 
 const LEAVES = ['server', 'peer', 'client'].flatMap((name) => [`${name}.pem`, `${name}-key.pem`]);

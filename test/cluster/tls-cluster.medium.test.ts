@@ -4,8 +4,8 @@
 import { writeFileSync } from 'node:fs';
 import { Client, credentials } from '@grpc/grpc-js';
 import { afterEach, expect, it } from 'vitest';
-import { startCluster } from '../../src/index.ts';
 import { Authority, type Certificate } from '../support/certificates.ts';
+import { startCluster } from '../support/kit.ts';
 
 let clients: Client[] = [];
 

@@ -5,7 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { methodSchemas } from '../../src/codec/gen/methods.ts';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 import { post, postText } from '../support/post.ts';
 
 let etcd: Etcd;

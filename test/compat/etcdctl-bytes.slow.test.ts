@@ -1,9 +1,9 @@
 // Sends random bytes and non-Latin text through each way in and out of our etcdctl and of Go's.
 // Each has its own member, and both must print the same and leave the same store.
 import { expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { type CtlInput, escaped, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
+import { startEtcd } from '../support/kit.ts';
 import { Prng } from './random.ts';
 
 const GO_CTL = [await referenceProgram('etcdctl')];

@@ -1,7 +1,8 @@
 // Our etcdctl behind Go's grpc-proxy, which drops half-closed streams, and past a silent endpoint.
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
-import { connect, type Etcd, startEtcd } from '../../src/index.ts';
+import { connect, type Etcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { startRelay } from '../support/relay.ts';

@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
+import { startEtcd } from '../support/kit.ts';
 import { childEnv } from '../support/program.ts';
 import { startRelay } from '../support/relay.ts';
 

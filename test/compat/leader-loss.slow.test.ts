@@ -3,7 +3,7 @@
 /** @module-tag ci-long */
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { startCluster } from '../../src/index.ts';
+import { startCluster } from '../support/kit.ts';
 import { freeAddresses } from '../support/member-flags.ts';
 import { post } from '../support/post.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';

@@ -8,8 +8,8 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { startCluster, startEtcd } from '../../src/index.ts';
 import { clientPrograms } from '../support/go-programs.mjs';
+import { startCluster, startEtcd } from '../support/kit.ts';
 import { freeAddresses } from '../support/member-flags.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
 import { Server } from '../support/server.ts';

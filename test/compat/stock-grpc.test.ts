@@ -6,7 +6,7 @@ import { credentials, makeClientConstructor } from '@grpc/grpc-js';
 import { loadSync, type ServiceDefinition } from '@grpc/proto-loader';
 import { expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 const OPTIONS = { includeDirs: ['proto'], keepCase: true, longs: String };
 

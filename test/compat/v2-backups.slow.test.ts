@@ -2,10 +2,11 @@
 import { execFileSync } from 'node:child_process';
 import { readFile, writeFile } from 'node:fs/promises';
 import { expect, it, onTestFinished } from 'vitest';
-import { connect, startEtcd } from '../../src/index.ts';
+import { connect } from '../../src/index.ts';
 import { newPath, utl } from '../cli/etcdutl/support.ts';
 import { tool } from '../storage/member.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
+import { startEtcd } from '../support/kit.ts';
 import { builtRelease, PREVIOUS_RELEASE } from '../support/releases.mjs';
 import { testServer } from '../support/test-server.ts';
 import { v2 } from '../support/v2.ts';

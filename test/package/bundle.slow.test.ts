@@ -3,8 +3,8 @@ import { cp, mkdir, mkdtemp, rename, rm, stat, symlink, writeFile } from 'node:f
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { cached } from '../support/cache.mjs';
+import { startEtcd } from '../support/kit.ts';
 import { install, run, runtime } from './installation.ts';
 
 const IMPORT = "import { connect, EtcdError, startEtcd } from 'etcd-node';";

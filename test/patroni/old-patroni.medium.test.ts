@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { needsOlderEtcd } from '../../src/base/patroni-version.ts';
-import { type EtcdOptions, startEtcd } from '../../src/index.ts';
+import type { EtcdOptions } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 import { startVoters } from '../support/learner-cluster.ts';
 import { mustPost, type PostOptions, postJson, postText } from '../support/post.ts';
 

@@ -251,3 +251,17 @@ it.each([
 ])('the check for needlessly destructured or spread literals accepts `%s`', (text) => {
   expect(parse('a.ts', text).packed).toEqual([]);
 });
+
+it("the server's tests start the kit through test/support/kit.ts, which pins the shipped behaviour", () => {
+  const root = join(SRC, '..');
+  const direct =
+    /^import \{[^}]*\bstart(Etcd|Cluster|EtcdInThread)\b[^}]*\} from '\.[^']*\/(index|embed\/.*)\.ts'/m;
+  const importers = ['src', 'test']
+    .flatMap((top) =>
+      readdirSync(join(root, top), { recursive: true }).map((path) => `${top}/${path}`),
+    )
+    .filter((path) => /^test\/.*\.ts$|\.test\.ts$/.test(path))
+    .filter((path) => direct.test(readFileSync(join(root, path), 'utf8')));
+  expect(importers).toContain('test/kit/options.test.ts');
+  expect(importers.filter((path) => !/^(src|test)\/kit\//.test(path))).toEqual([]);
+});

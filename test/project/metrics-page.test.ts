@@ -3,8 +3,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import type { Family } from '../../src/metrics/instruments.ts';
+import { startEtcd } from '../support/kit.ts';
 
 type Metric = Omit<Family, 'samples'>;
 

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { optionComment } from '../../scripts/option-comments.ts';
 import { flagNames, inertFlags, specOf } from '../../src/config/flags.ts';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 it('the doc comments say that an option has no effect for exactly the options that have none', () => {
   const marked = flagNames.filter((name) => optionComment(name).includes('no effect'));

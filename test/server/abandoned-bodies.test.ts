@@ -2,7 +2,7 @@
 import { connect } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { requestMemory } from '../../src/base/flow/memory-budget.ts';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 const WAIT = { timeout: 10_000 };
 

@@ -4,7 +4,7 @@ import { connect } from 'node:http2';
 import { createRequire } from 'node:module';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { BcryptPasswords, hashThreads } from '../../src/credentials/passwords.ts';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 import { mustPost } from '../support/post.ts';
 
 const bcrypt: { hash(password: Buffer, salt: string): Promise<string> } = createRequire(

@@ -6,7 +6,8 @@ import { createInterface } from 'node:readline';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdctl } from '../../src/cli/etcdctl/program.ts';
-import { type EtcdCluster, startCluster } from '../../src/index.ts';
+import type { EtcdCluster } from '../../src/index.ts';
+import { startCluster } from '../support/kit.ts';
 
 const VALUE = Buffer.alloc(1_200_000, 'value');
 const BASE64 = Buffer.from(`"value":"${VALUE.toString('base64')}"`);

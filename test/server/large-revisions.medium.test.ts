@@ -9,8 +9,9 @@ import { limits } from '../../src/base/limits.ts';
 import { eventParts } from '../../src/client/watch/events.ts';
 import { keyOf } from '../../src/codec/key-value.ts';
 import { Reader, Writer } from '../../src/codec/wire.ts';
-import { connect, type Etcd, op, startEtcd } from '../../src/index.ts';
+import { connect, type Etcd, op } from '../../src/index.ts';
 import { KvStore } from '../../src/mvcc/store.ts';
+import { startEtcd } from '../support/kit.ts';
 import { mustPost } from '../support/post.ts';
 import { startProxy } from '../support/proxies.ts';
 

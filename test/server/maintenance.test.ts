@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 it('a member rejects hash requests beyond its concurrency limit', async () => {
   await using etcd = await startEtcd({ memory: true });

@@ -3,7 +3,8 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ConnectionAccount, ResponseMemory } from '../../src/base/flow/response-memory.ts';
 import { limits } from '../../src/base/limits.ts';
-import { connect, type Etcd, startEtcd } from '../../src/index.ts';
+import { connect, type Etcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 import { eventually } from '../support/until.ts';
 import { type SeenWatch, watchOverGrpc, watchOverJson } from '../support/watch-streams.ts';
 

@@ -5,7 +5,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { methodSchemas } from '../../src/codec/gen/methods.ts';
 import type { MethodSchema } from '../../src/codec/schema.ts';
-import { type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
+import type { Etcd, EtcdCluster } from '../../src/index.ts';
+import { startCluster } from '../support/kit.ts';
 import { poll } from '../support/until.ts';
 import { type Outcome, type Send, TRANSPORTS, type Transport } from './call-transports.ts';
 

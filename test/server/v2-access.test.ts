@@ -1,8 +1,9 @@
 // Every route and method of the v2 API meets every kind of caller, and an isolated follower.
 import { Agent } from 'node:http';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
+import type { Etcd, EtcdCluster } from '../../src/index.ts';
 import { routesOf } from '../../src/v2/http/api.ts';
+import { startCluster } from '../support/kit.ts';
 import { v2 } from '../support/v2.ts';
 
 /** Each role has a user of the same name. */

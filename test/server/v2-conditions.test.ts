@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { v2Limits } from '../../src/v2/limits.ts';
+import { startEtcd } from '../support/kit.ts';
 import { openV2, readV2, v2 } from '../support/v2.ts';
 
 const COMPARE_FAILED = 101;

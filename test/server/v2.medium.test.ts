@@ -9,8 +9,9 @@ import { text as readText } from 'node:stream/consumers';
 import { expect, it, onTestFinished } from 'vitest';
 import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
-import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { Prng } from '../compat/random.ts';
+import { startCluster, startEtcd } from '../support/kit.ts';
 import { post } from '../support/post.ts';
 import { openV2, readV2, type V2Options, v2 } from '../support/v2.ts';
 

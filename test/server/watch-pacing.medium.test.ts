@@ -3,12 +3,13 @@ import { createInterface } from 'node:readline';
 import { Readable } from 'node:stream';
 import { expect, it, onTestFinished } from 'vitest';
 import { configFromOptions } from '../../src/config/options.ts';
-import { connect, type EtcdClient, startEtcd, type Watcher } from '../../src/index.ts';
+import { connect, type EtcdClient, type Watcher } from '../../src/index.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { startMember } from '../../src/member/member.ts';
 import { MemoryDataDir } from '../../src/member/storage.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { HOLD_MS_MAX, RESPONSES_BURST } from '../../src/server/services/watch-pacer.ts';
+import { startEtcd } from '../support/kit.ts';
 import { post } from '../support/post.ts';
 import { startProxy } from '../support/proxies.ts';
 

@@ -3,8 +3,9 @@
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
+import { startEtcd } from '../support/kit.ts';
 import { freePort } from '../support/ports.ts';
 import { DAMAGES, type Files, KINDS, pick, staleCopies } from './damages.ts';
 import { fill, READS, readAll, tool } from './member.ts';

@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { Worker } from 'node:worker_threads';
 import { beforeEach, expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
+import { startEtcd } from '../support/kit.ts';
 
 const BUILT = `require(${JSON.stringify(resolve('dist/index.js'))})`;
 let root: string;

@@ -8,8 +8,9 @@ import { afterEach, beforeEach, expect } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { execute } from '../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
-import { type Etcd, type EtcdClient, type EtcdOptions, startEtcd } from '../../src/index.ts';
+import type { Etcd, EtcdClient, EtcdOptions } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
+import { startEtcd } from '../support/kit.ts';
 import { freePort } from '../support/ports.ts';
 import { noise } from './rows.ts';
 

@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { build } from 'rolldown';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
+import { startEtcd } from '../support/kit.ts';
 import {
   type Event,
   type Image,

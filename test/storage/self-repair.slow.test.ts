@@ -5,8 +5,8 @@ import { cp, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { pino } from 'pino';
 import { describe, expect, it } from 'vitest';
-import { startEtcd } from '../../src/index.ts';
 import { filesIn, flipBit } from '../support/damage.ts';
+import { startEtcd } from '../support/kit.ts';
 import { freePort } from '../support/ports.ts';
 import { post } from '../support/post.ts';
 import {

@@ -5,8 +5,9 @@ import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { Level } from '../../src/storage/level.ts';
+import { startEtcd } from '../support/kit.ts';
 import { until } from '../support/until.ts';
 
 const KIB = 1024;

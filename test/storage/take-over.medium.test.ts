@@ -10,10 +10,11 @@ import type { Disk } from '../../src/base/ports.ts';
 import { BboltWriter } from '../../src/bbolt/writer.ts';
 import { toEtcd } from '../../src/cli/etcdutl/to-etcd.ts';
 import { configFromOptions } from '../../src/config/options.ts';
-import { type Etcd, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { takeOver } from '../../src/member/take-over.ts';
 import { systemDisk } from '../../src/platform/disk.ts';
+import { startEtcd } from '../support/kit.ts';
 
 const KEYS = 300;
 let folder: string;

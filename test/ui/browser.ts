@@ -44,8 +44,8 @@ export interface Shown {
 
 /** `flags` are for `dev`. */
 export async function show(browser: Browser, flags: readonly string[] = []): Promise<Shown> {
-  const etcd = [process.execPath, '--no-warnings', 'dist/etcd.js'];
-  let program = new Program([...etcd, 'dev', '--port=0', ...flags]);
+  const dev = [process.execPath, '--no-warnings', 'dist/etcd.js', 'dev', '--behave-as=etcd-node'];
+  let program = new Program([...dev, '--port=0', ...flags]);
   await program.saw('/ui/\n');
   const [, url = ''] = /(http:\S+)\/ui\//.exec(program.output) ?? [];
   const client = connect(url);
@@ -68,7 +68,7 @@ export async function show(browser: Browser, flags: readonly string[] = []): Pro
     },
     async replace() {
       await program.close();
-      program = new Program([...etcd, 'dev', `--port=${new URL(url).port}`, ...flags]);
+      program = new Program([...dev, `--port=${new URL(url).port}`, ...flags]);
       await program.saw('/ui/\n');
     },
     closeWindows,

@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { duOf, keysSeenDuring, runDu } from '../../../test/support/du.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { must } from '../../base/assert.ts';
-import { type Etcd, startEtcd } from '../../index.ts';
+import type { Etcd } from '../../index.ts';
 import { seededRandom } from '../../platform/random.ts';
 
 const urlOf = (etcd: Etcd): string => must(etcd.clientUrls[0], 'a URL');

@@ -3,8 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { runCommand } from '../../../test/support/command.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { readKeyFile } from '../../config/key-file.ts';
-import { type Etcd, startEtcd } from '../../index.ts';
+import type { Etcd } from '../../index.ts';
 import { seededRandom } from '../../platform/random.ts';
 import { etcdctl } from './program.ts';
 

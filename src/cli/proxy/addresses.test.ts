@@ -3,8 +3,9 @@ import { dirname } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../../test/support/certificates.ts';
 import { PROXIED_HOST, startHttpProxy } from '../../../test/support/http-proxy.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
-import { connect, type EtcdOptions, startEtcd } from '../../index.ts';
+import { connect, type EtcdOptions } from '../../index.ts';
 import { nameLookup } from '../../platform/name-lookup.ts';
 import type { Endpoint } from './addresses.ts';
 

@@ -7,20 +7,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect as connectTls } from 'node:tls';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../../test/support/certificates.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { freePort } from '../../../test/support/ports.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
 import { startRelay } from '../../../test/support/relay.ts';
 import { limits } from '../../base/limits.ts';
 import { encodeLeaseKeepAliveRequest } from '../../codec/gen/etcdserverpb.ts';
 import { encode } from '../../codec/wire.ts';
-import {
-  CompactedError,
-  type ConnectOptions,
-  connect,
-  type EtcdClient,
-  op,
-  startEtcd,
-} from '../../index.ts';
+import { CompactedError, type ConnectOptions, connect, type EtcdClient, op } from '../../index.ts';
 import { nameLookup } from '../../platform/name-lookup.ts';
 import { Batcher } from './batcher.ts';
 

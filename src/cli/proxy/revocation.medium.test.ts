@@ -4,9 +4,9 @@ import { writeFileSync } from 'node:fs';
 import { type ConnectionOptions, connect } from 'node:tls';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { Authority, type Certificate, pem } from '../../../test/support/certificates.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { freePort } from '../../../test/support/ports.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
-import { startEtcd } from '../../index.ts';
 
 const serial = randomBytes(8);
 const rootSerial = randomBytes(8);

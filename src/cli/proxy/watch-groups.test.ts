@@ -1,11 +1,12 @@
 /** Watches without a token, which the proxy shares, beyond its size thresholds. */
 
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
 import { eventually } from '../../../test/support/until.ts';
 import { type SeenWatch, watchOverGrpc } from '../../../test/support/watch-streams.ts';
 import { limits } from '../../base/limits.ts';
-import { op, startEtcd } from '../../index.ts';
+import { op } from '../../index.ts';
 import { WatchGroups } from './watch-groups.ts';
 
 const [REVISIONS, KEYS] = [12, 9];

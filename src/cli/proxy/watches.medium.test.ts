@@ -1,13 +1,14 @@
 /** The proxy keeps a watch whose token has expired, and one whose client reads but lags. */
 
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { startCluster, startEtcd } from '../../../test/support/kit.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
 import { startRelay } from '../../../test/support/relay.ts';
 import { eventually, until } from '../../../test/support/until.ts';
 import { type SeenWatch, watchOverGrpc } from '../../../test/support/watch-streams.ts';
 import { ConnectionAccount } from '../../base/flow/response-memory.ts';
 import { limits } from '../../base/limits.ts';
-import { type EtcdClient, startCluster, startEtcd } from '../../index.ts';
+import type { EtcdClient } from '../../index.ts';
 import { WatchHub } from '../../mvcc/watch-hub.ts';
 import { Backlog } from './backlog.ts';
 import { Downstream } from './downstream.ts';

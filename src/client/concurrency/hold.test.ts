@@ -1,6 +1,6 @@
 // An election has one leader at a time, whatever its candidates write while they queue.
 import { expect, it } from 'vitest';
-import { startEtcd } from '../../index.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 
 it('an election candidate keeps waiting if the leader proclaims a new value after the candidate has queued', async () => {
   await using etcd = await startEtcd({ time: 'manual' });

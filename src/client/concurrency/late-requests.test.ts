@@ -1,8 +1,9 @@
 // An attempt fails at the client, and is applied after later operations.
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { must } from '../../base/assert.ts';
 import { AlarmAction, AlarmType } from '../../codec/gen/etcdserverpb.ts';
-import { key, startEtcd } from '../../index.ts';
+import { key } from '../../index.ts';
 import { connectWith } from '../client.ts';
 import { ClientError } from '../errors.ts';
 import { unaryMethods } from '../rpc.ts';

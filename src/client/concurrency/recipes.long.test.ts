@@ -99,6 +99,7 @@ it.each([
   { timeout: 1_200_000 },
   async (_, faults) => {
     const workers = [contender, contender, counter, counter];
-    expect(await simulate({ seeds: SEEDS, faults, workers })).toMatchObject({ seeds: SEEDS });
+    const result = await simulate({ behaveAs: 'etcd-node', seeds: SEEDS, faults, workers });
+    expect(result).toMatchObject({ seeds: SEEDS });
   },
 );

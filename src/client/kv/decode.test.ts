@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { must } from '../../base/assert.ts';
-import { decodeKeyValue, decodeWatchEvent, startEtcd } from '../../index.ts';
+import { decodeKeyValue, decodeWatchEvent } from '../../index.ts';
 
 it('the decode helpers convert raw key-values and events from client.rpc, and throw for other input', async () => {
   await using etcd = await startEtcd({ seed: { a: '1' } });

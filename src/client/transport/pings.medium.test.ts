@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { startEtcd } from '../../kit/embed/member.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { connect } from '../client.ts';
 
 it('the client resumes a watch after too_many_pings, and pings half as often each time', async () => {

@@ -3,7 +3,8 @@ import { rmSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { Authority, rsaKeys } from '../../../test/support/certificates.ts';
-import { ClientError, connect, startEtcd } from '../../index.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
+import { ClientError, connect } from '../../index.ts';
 import type { TlsOptions } from '../runtime.ts';
 
 const authority = new Authority();

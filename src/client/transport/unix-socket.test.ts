@@ -2,7 +2,8 @@ import { rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { Authority } from '../../../test/support/certificates.ts';
-import { connect, startEtcd } from '../../index.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
+import { connect } from '../../index.ts';
 
 it.runIf(process.platform !== 'win32')(
   'the client verifies a unixs socket by its file name without the port',

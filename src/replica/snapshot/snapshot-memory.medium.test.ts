@@ -3,8 +3,8 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { startCluster } from '../../../test/support/kit.ts';
 import { must } from '../../base/assert.ts';
-import { startCluster } from '../../index.ts';
 import { MemoryDataDir } from '../../member/storage.ts';
 import { IndexBuilder } from '../../mvcc/build-index.ts';
 import { Replica } from '../replica.ts';

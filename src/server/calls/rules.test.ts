@@ -5,12 +5,13 @@ import { type ClientHttp2Session, connect } from 'node:http2';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { scratch } from '../../../test/storage/rows.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { post } from '../../../test/support/post.ts';
 import { codeName } from '../../client/errors.ts';
 import { KV, methodSchemas } from '../../codec/gen/methods.ts';
 import { wireFromJson } from '../../codec/json.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
-import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
+import type { Etcd } from '../../kit/embed/member.ts';
 import { WATCH } from '../services/watch.ts';
 
 const KEY = Buffer.from('k').toString('base64');

@@ -2,8 +2,9 @@ import { createServer, type Http2Server, type ServerHttp2Stream } from 'node:htt
 import type { AddressInfo } from 'node:net';
 import protobuf from 'protobufjs';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { post } from '../../../test/support/post.ts';
-import { type Etcd, op, startEtcd } from '../../index.ts';
+import { type Etcd, op } from '../../index.ts';
 
 /** The part of OpenTelemetry's schema that is looked at. */
 const { root } = protobuf.parse(`

@@ -1,10 +1,10 @@
 // The per-user rate limit.
 import { beforeEach, describe, expect, it } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { post } from '../../../test/support/post.ts';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { limits } from '../../base/limits.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
-import { startEtcd } from '../../kit/embed/member.ts';
 import type { StreamMethod, UnaryMethod } from './rpc.ts';
 import { limitedPerUser, type RpcGate } from './rpc-gate.ts';
 

@@ -2,8 +2,9 @@ import { once } from 'node:events';
 import { request } from 'node:http';
 import { createInterface } from 'node:readline';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { mustPost, post } from '../../../test/support/post.ts';
-import { type Etcd, startEtcd } from '../../index.ts';
+import type { Etcd } from '../../index.ts';
 
 let etcd: Etcd;
 let root: string;

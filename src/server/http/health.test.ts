@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { post } from '../../../test/support/post.ts';
-import { type Etcd, startEtcd } from '../../index.ts';
+import type { Etcd } from '../../index.ts';
 
 let etcd: Etcd;
 

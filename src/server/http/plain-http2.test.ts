@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:http2';
 import { expect, it, onTestFinished } from 'vitest';
-import { startEtcd } from '../../index.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 
 it('an HTTP/2 request is served even if a header is named like a property of Object', async () => {
   await using etcd = await startEtcd({ memory: true, tls: true });

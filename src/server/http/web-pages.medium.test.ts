@@ -1,11 +1,12 @@
 // Which web pages and programs a member serves. test/ui/other-sites.slow.test.ts has a real browser.
 import { type IncomingMessage, request } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { freeUrl } from '../../../test/support/member-flags.ts';
 import { startProxy } from '../../../test/support/proxies.ts';
 import { testServer } from '../../../test/support/test-server.ts';
 import type { RunningProxy } from '../../cli/proxy/addresses.ts';
-import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
+import type { Etcd } from '../../kit/embed/member.ts';
 import { pageRefusal, pageRulesOf } from './web-pages.ts';
 
 type Headers = Record<string, string>;

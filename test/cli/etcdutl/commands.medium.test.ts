@@ -7,8 +7,8 @@ import { type Command, nameOf, type Program } from '../../../src/cli/commands/co
 import { etcdctl } from '../../../src/cli/etcdctl/program.ts';
 import { executeV2 } from '../../../src/cli/etcdctl/v2/program.ts';
 import { etcdutl } from '../../../src/cli/etcdutl/commands.ts';
-import { startEtcd } from '../../../src/index.ts';
 import { runCommand } from '../../support/command.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { Program as Process } from '../../support/program.ts';
 import { v2 } from '../../support/v2.ts';
 import { copyOf, DB, newPath, utl } from './support.ts';

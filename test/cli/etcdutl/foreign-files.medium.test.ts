@@ -9,7 +9,8 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeAll, expect, it } from 'vitest';
-import { type EtcdOptions, startEtcd } from '../../../src/index.ts';
+import type { EtcdOptions } from '../../../src/index.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { IS_POSIX } from '../../support/posix.ts';
 import { copyOf, DB, newDirectory, newPath, utl } from './support.ts';
 

@@ -2,9 +2,10 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { connect, type EtcdClient, startEtcd } from '../../../src/index.ts';
+import { connect, type EtcdClient } from '../../../src/index.ts';
 import { Authority } from '../../support/certificates.ts';
 import { filesIn } from '../../support/damage.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { DB, newPath, utl } from './support.ts';
 
 /** Salvages a store whose record with `text` is damaged, and whose WAL cannot replace it. */

@@ -4,11 +4,12 @@ import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import type { Random } from '../../../src/base/ports.ts';
-import { type EtcdClient, startEtcd } from '../../../src/index.ts';
+import type { EtcdClient } from '../../../src/index.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
 import { DAMAGES, KINDS, pick } from '../../storage/damages.ts';
 import { noise } from '../../storage/rows.ts';
 import { filesIn } from '../../support/damage.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { salvaged, stateOfMember, unreported } from './salvaged.ts';
 import { copyOf, DB, newPath, utl } from './support.ts';
 

@@ -11,8 +11,8 @@ import {
 import { join, resolve } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { whileStopped } from '../../../src/cli/etcdutl/read-only.ts';
-import { startEtcd } from '../../../src/index.ts';
 import { flipBit, largeValue } from '../../support/damage.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { copyOf, DB, inNamespace, newDirectory, newPath, stateOf, utl } from './support.ts';
 
 const VALUE = largeValue();

@@ -7,8 +7,8 @@ import { basename, join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { execute } from '../../../src/cli/commands/command-line.ts';
 import { etcdutl } from '../../../src/cli/etcdutl/commands.ts';
-import { startEtcd } from '../../../src/index.ts';
 import { filesIn, flipBit, largeValue } from '../../support/damage.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { appendToWal, putEntry } from '../../support/log-tail.ts';
 
 const VALUE = largeValue();

@@ -10,9 +10,10 @@ import { runInNewContext } from 'node:vm';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { must } from '../../../src/base/assert.ts';
 import { limits } from '../../../src/base/limits.ts';
-import { type Etcd, startCluster, startEtcd } from '../../../src/index.ts';
+import type { Etcd } from '../../../src/index.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
 import { Authority } from '../../support/certificates.ts';
+import { startCluster, startEtcd } from '../../support/kit.ts';
 import { allocateUnrelated, FACTOR, SEED, valueSize } from './generated.ts';
 import { KINDS, type Target } from './kinds.ts';
 

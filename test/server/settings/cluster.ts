@@ -1,8 +1,9 @@
 // The settings of Raft, of membership changes and of the checks between members.
 import { expect } from 'vitest';
 import { featureGatesKind, noFeatureGates } from '../../../src/config/kinds.ts';
-import { type Etcd, startCluster } from '../../../src/index.ts';
+import type { Etcd } from '../../../src/index.ts';
 import { openTime } from '../../../src/kit/embed/time/time.ts';
+import { startCluster } from '../../support/kit.ts';
 import { freeAddresses, freeUrl, initialClusterOf } from '../../support/member-flags.ts';
 import { mustPost } from '../../support/post.ts';
 import { poll, until } from '../../support/until.ts';

@@ -5,18 +5,13 @@ import { join } from 'node:path';
 import { errorMessage } from '../../../src/base/errors.ts';
 import type { Clock } from '../../../src/base/ports.ts';
 import { configFromOptions } from '../../../src/config/options.ts';
-import {
-  type Etcd,
-  type EtcdCluster,
-  type EtcdOptions,
-  startCluster,
-  startEtcd,
-} from '../../../src/index.ts';
+import type { Etcd, EtcdCluster, EtcdOptions } from '../../../src/index.ts';
 import { planOf } from '../../../src/kit/embed/options.ts';
 import { silentLog } from '../../../src/log/log.ts';
 import { type Member, openMember } from '../../../src/member/member.ts';
 import { MemoryDataDir } from '../../../src/member/storage.ts';
 import { systemClock } from '../../../src/platform/clock.ts';
+import { startCluster, startEtcd } from '../../support/kit.ts';
 import type { Observer } from './entry.ts';
 
 export const newDirectory = (): string => mkdtempSync(join(tmpdir(), 'settings-'));

@@ -3,7 +3,8 @@ import fs from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { type Etcd, startEtcd } from '../../../src/index.ts';
+import type { Etcd } from '../../../src/index.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { mustPost, post } from '../../support/post.ts';
 import { poll, until } from '../../support/until.ts';
 import {

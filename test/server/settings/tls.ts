@@ -9,13 +9,9 @@ import {
   type SecureContext,
 } from 'node:tls';
 import { expect } from 'vitest';
-import {
-  connect as connectClient,
-  type Etcd,
-  type EtcdOptions,
-  startEtcd,
-} from '../../../src/index.ts';
+import { connect as connectClient, type Etcd, type EtcdOptions } from '../../../src/index.ts';
 import { Authority, ecKeys } from '../../support/certificates.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { freeUrl } from '../../support/member-flags.ts';
 import { effect, mediumEffect, type Observer, type Table } from './entry.ts';
 import { launch, onMember, outcomeOf, starts } from './members.ts';

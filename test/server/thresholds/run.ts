@@ -5,8 +5,8 @@
 
 import { expect, onTestFinished } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { startEtcd } from '../../../src/index.ts';
 import { seededRandom } from '../../../src/platform/random.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { startProxy } from '../../support/proxies.ts';
 import { eventually } from '../../support/until.ts';
 import {

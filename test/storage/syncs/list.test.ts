@@ -2,8 +2,8 @@
 import './recorder.ts';
 import { existsSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { startEtcd } from '../../../src/index.ts';
 import { storeNames, systemDisk } from '../../../src/platform/disk.ts';
+import { startEtcd } from '../../support/kit.ts';
 import { BACKEND } from './backend-scenarios.ts';
 import { FILES } from './file-scenarios.ts';
 import { record, type Scenario } from './losses.ts';
