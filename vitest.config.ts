@@ -39,7 +39,7 @@ const UNIT: Options = {
   ...SHARED_WORKERS,
   env: NO_PROXIES,
   // Many tests of the kit provoke these. Node still emits them, but does not print them.
-  execArgv: ['SEED_WITHOUT_CALLS', 'SKIPPED_OUTAGE', 'SPARED_CALL'].map(
+  execArgv: ['SEED_WITHOUT_CALLS', 'SKIPPED_OUTAGE'].map(
     (code) => `--disable-warning=ETCD_NODE_${code}`,
   ),
 };

@@ -13,8 +13,8 @@ const VALUE = 'v'.repeat(256);
 export async function callLogCost(api: typeof Package, scale: number): Promise<Figures> {
   const figures: Figures = {};
   for (const callers of [1, 50]) {
-    await using on = await api.startEtcd();
-    await using off = await api.startEtcd({ callLogSize: 0 });
+    await using on = await api.startEtcd({ behaveAs: 'etcd-node' });
+    await using off = await api.startEtcd({ behaveAs: 'etcd-node', callLogSize: 0 });
     const [warmUp, blocks] = [scaled(10, scale), scaled(20, scale)];
     const micros = { on: 0, off: 0 };
     for (let block = -warmUp; block < blocks; block++) {

@@ -14,7 +14,7 @@ const VALUE = 'v'.repeat(100);
 
 async function storeOf(size: number) {
   const seed = Object.fromEntries(Array.from({ length: size }, (_, i) => [`key/${i}`, VALUE]));
-  const etcd = await api.startEtcd({ seed });
+  const etcd = await api.startEtcd({ behaveAs: 'etcd-node', seed });
   const checkpoint = await etcd.checkpoint();
   let changes = 0;
   const rewindMs = async (isCompacted = false): Promise<number> => {

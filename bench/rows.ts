@@ -80,7 +80,10 @@ async function expiryAndFailover({ side: { build } }: Site): Promise<Figures> {
     const leader = await cluster.leader();
     await cluster.crash(leader.name);
     console.log((await cluster.leader()).name !== leader.name);
-    await cluster.close();
+    // The client is only a probe, and earlier releases lack the option that says so.
+    await cluster.close().catch((error) => {
+      if (error.name !== 'UnhitFaultError') throw error;
+    });
     console.log(JSON.stringify(process.cpuUsage(cpuBefore)));`;
   const { output } = await run([build.node, '--input-type=module', '--eval', source]);
   const lines = output.trim().split('\n');

@@ -34,8 +34,7 @@ export const test: JestTest = jestTest(memberFixtures);
  * ```ts
  * import { clusterTest } from 'etcd-node/jest';
  *
- * const options = { behaveAs: '3.7', timeout: 60_000 } as const;
- * clusterTest('elects another leader', options, async ({ cluster, client }) => {
+ * clusterTest('elects another leader', { timeout: 60_000 }, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();
  *   await client.put('a', '1');
@@ -57,7 +56,7 @@ export const clusterTest: JestTest<ClusterFixture, ClusterFixtureOptions> =
  * ```ts
  * import { useEtcd } from 'etcd-node/jest';
  *
- * const kit = useEtcd({ behaveAs: '3.7' });
+ * const kit = useEtcd();
  * const storeKey = () => kit.client.put('a', '1'); // Call this in Jest's own `it`.
  * ```
  */

@@ -33,8 +33,7 @@ export const test: NodeTest = nodeTest(memberFixtures);
  * ```ts
  * import { clusterTest } from 'etcd-node/node-test';
  *
- * const options = { behaveAs: '3.7', timeout: 60_000 } as const;
- * clusterTest('elects another leader', options, async ({ cluster, client }) => {
+ * clusterTest('elects another leader', { timeout: 60_000 }, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();
  *   await client.put('a', '1');
@@ -57,7 +56,7 @@ export const clusterTest: NodeTest<ClusterFixture, ClusterFixtureOptions> =
  * import { it } from 'node:test';
  * import { useEtcd } from 'etcd-node/node-test';
  *
- * const kit = useEtcd({ behaveAs: '3.7' });
+ * const kit = useEtcd();
  * it('stores a key', async () => {
  *   await kit.client.put('a', '1');
  * });

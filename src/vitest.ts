@@ -57,7 +57,6 @@ interface VitestClusterFixture extends ClusterFixture {
  */
 export const test = vitestTest<VitestFixture, FixtureOptions>(
   base,
-  beforeEach,
   {
     etcdOptions: {},
     etcd: ({ etcdOptions, onTestFailed, task }, use) =>
@@ -80,8 +79,7 @@ export const test = vitestTest<VitestFixture, FixtureOptions>(
  * ```ts
  * import { clusterTest } from 'etcd-node/vitest';
  *
- * const options = { behaveAs: '3.7', timeout: 60_000 } as const;
- * clusterTest('elects another leader', options, async ({ cluster, client }) => {
+ * clusterTest('elects another leader', { timeout: 60_000 }, async ({ cluster, client }) => {
  *   await cluster.crash((await cluster.leader()).name);
  *   await cluster.leader();
  *   await client.put('a', '1');
@@ -90,7 +88,6 @@ export const test = vitestTest<VitestFixture, FixtureOptions>(
  */
 export const clusterTest = vitestTest<VitestClusterFixture, ClusterFixtureOptions>(
   base,
-  beforeEach,
   {
     etcdOptions: {},
     cluster: ({ etcdOptions, onTestFailed, task }, use) =>
@@ -115,7 +112,7 @@ export const clusterTest = vitestTest<VitestClusterFixture, ClusterFixtureOption
  * import { it } from 'vitest';
  * import { useEtcd } from 'etcd-node/vitest';
  *
- * const kit = useEtcd({ behaveAs: '3.7' });
+ * const kit = useEtcd();
  * it('stores a key', async () => {
  *   await kit.client.put('a', '1');
  * });

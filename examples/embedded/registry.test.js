@@ -4,7 +4,7 @@ import { afterEach, beforeEach, test } from 'node:test';
 import { useCluster } from 'etcd-node/node-test'; // or etcd-node/jest, or etcd-node/vitest
 import { startInstance } from './registry.js';
 
-const kit = useCluster({ behaveAs: '3.7' });
+const kit = useCluster();
 const instances = [];
 let api;
 
@@ -20,8 +20,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  kit.cluster.heal(); // An instance needs etcd to revoke its lease.
-  await kit.cluster.leader();
+  await kit.cluster.leader(); // An instance needs etcd to revoke its lease.
   await Promise.all(instances.splice(0).map((instance) => instance.stop()));
 });
 

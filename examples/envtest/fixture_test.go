@@ -38,7 +38,7 @@ type Kube struct {
 
 // StartKube replaces env.Start, which would start an etcd of its own. It lasts as long as t.
 func StartKube(t testing.TB, env *envtest.Environment) (k Kube) {
-	k.Store = etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
+	k.Store = etcdtest.StartStore(t, etcdtest.Options{})
 	k.Link = k.Store.Call(t, "link", nil)
 
 	var err error

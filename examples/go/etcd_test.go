@@ -51,7 +51,7 @@ func expect(t *testing.T, client *clientv3.Client, key, want string) int64 {
 
 func TestLeaseExpiresWithoutWaiting(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
+	store := etcdtest.StartStore(t, etcdtest.Options{})
 	client := connect(t, store)
 	lease, err := client.Grant(t.Context(), 60)
 	check(t, err)
@@ -63,7 +63,7 @@ func TestLeaseExpiresWithoutWaiting(t *testing.T) {
 
 func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 	t.Parallel()
-	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{BehaveAs: "3.7"})
+	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{})
 	client := connect(t, cluster)
 	put(t, client, "job", "done")
 	old := cluster.Leader(t)
@@ -77,7 +77,7 @@ func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 
 func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
+	store := etcdtest.StartStore(t, etcdtest.Options{})
 	client := connect(t, store)
 	fault := store.Fail(t, etcdtest.CallFault{Method: "put", IsCarriedOut: true})
 	if _, err := client.Put(t.Context(), "owner", "me"); status.Code(err) != codes.Unavailable {
@@ -91,7 +91,7 @@ func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 
 func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
+	store := etcdtest.StartStore(t, etcdtest.Options{})
 	client := connect(t, store)
 	responses := client.Watch(t.Context(), "config")
 	seen := put(t, client, "config", "1")
@@ -105,7 +105,7 @@ func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 
 func TestWatchResumesAcrossCompaction(t *testing.T) {
 	t.Parallel()
-	store := etcdtest.StartStore(t, etcdtest.Options{BehaveAs: "3.7"})
+	store := etcdtest.StartStore(t, etcdtest.Options{})
 	link := store.Link(t)
 	writer, watcher := connect(t, store), connect(t, link)
 	responses := watcher.Watch(t.Context(), "config", clientv3.WithRev(put(t, writer, "config", "1")))

@@ -58,7 +58,7 @@ func await(event <-chan struct{}, timeout time.Duration) error {
 
 // takeOver expires the leader's lease, waits for the standby, and returns the former leader.
 func takeOver(t *testing.T, ignoresLoss bool) scheduler {
-	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{BehaveAs: "3.7"})
+	cluster := etcdtest.StartCluster(t, 3, etcdtest.Options{})
 	first := startScheduler(t, cluster, "a", ignoresLoss)
 	check(t, await(first.elected, 15*time.Second))
 	standby := startScheduler(t, cluster, "b", ignoresLoss)

@@ -156,7 +156,6 @@ function describe(schema: Schema): string {
     schema.enum && `one of ${schema.enum.filter(Boolean).map(code).join(', ')}`,
     schema.minimum !== undefined && `at least ${schema.minimum}`,
     schema.maximum !== undefined && `at most ${schema.maximum}`,
-    schema.default !== undefined && `default ${schema.default}`,
   ];
   return parts.filter(Boolean).join('; ');
 }

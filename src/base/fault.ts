@@ -8,12 +8,15 @@ export interface Fault extends Disposable {
   readonly isActive: boolean;
   /** Removes this fault and leaves all others in place. */
   clear(): void;
+  /** Lets the test pass even if this fault has no hit, and returns the fault. */
+  optional(): this;
 }
 
 export class InjectedFault<Rule> implements Fault {
   readonly rule: Rule;
   hits = 0;
   isActive = true;
+  isOptional = false;
   readonly #listeners: (() => void)[] = [];
 
   constructor(rule: Rule) {
@@ -23,6 +26,11 @@ export class InjectedFault<Rule> implements Fault {
   /** Calls `listener` when the fault is cleared. The listener that was added last runs first. */
   onClear(listener: () => void): void {
     this.#listeners.unshift(listener);
+  }
+
+  optional(): this {
+    this.isOptional = true;
+    return this;
   }
 
   clear(): void {

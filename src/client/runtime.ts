@@ -24,6 +24,8 @@ export interface ClientRuntime {
   readonly onReset?: ((reset: (error: ClientError) => void) => Stop) | undefined;
   /** Registers `avoid`, which the test kit calls to steer the client off unreachable endpoints. */
   readonly onCutOff?: ((avoid: (urls: readonly string[]) => void) => Stop) | undefined;
+  /** Returns headers for all attempts of a new call, by which the test kit recognizes a retry. */
+  readonly markCall?: (() => Metadata) | undefined;
   /** Runs before each call, stream and watch. It throws if simulated code uses a real client. */
   readonly checkCaller?: (() => void) | undefined;
   /**

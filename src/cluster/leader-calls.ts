@@ -17,7 +17,6 @@ import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { type Cancellable, type Clock, pause, type Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
-import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import type { Member } from '../replica/apply/members.ts';
 import type { ReplicaLeadership } from '../replica/roles.ts';
 
@@ -101,10 +100,7 @@ export function createLeaderCalls({
     attempts.set(attempt, target.id);
     signal.addEventListener('abort', cancel);
     try {
-      const response = await atAnyUrl(call, target.peerUrls, attempt.signal);
-      const wasMoved = response === null && attempt.signal.aborted && !signal.aborted;
-      if (wasMoved) call.caller?.onDeviation?.(ETCD_OUTCOMES.leaderCall);
-      return response;
+      return await atAnyUrl(call, target.peerUrls, attempt.signal);
     } finally {
       attempts.delete(attempt);
       signal.removeEventListener('abort', cancel);

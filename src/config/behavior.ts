@@ -83,12 +83,3 @@ const ETCD_BEHAVIOR = allSwitches(false);
 export function behaviorOf({ extBehaveAs }: { readonly extBehaveAs: string }): Behavior {
   return extBehaveAs === '3.7' ? ETCD_BEHAVIOR : OWN_BEHAVIOR;
 }
-
-/** What would have happened to a call on etcd. Each text is passed to `Cancellable.onDeviation`. */
-export const ETCD_OUTCOMES = {
-  read: 'failed with "leader changed"',
-  write: 'waited for the request timeout, and failed',
-  writeInTransfer: 'failed with "raft proposal dropped"',
-  leaderCall: 'waited for the former leader until the request timeout',
-  lockKey: 'left its key in the queue until the lease expired',
-} as const;

@@ -50,7 +50,7 @@ export function effective(config: Settings): Effective {
   return {
     electionTicks,
     electionTimeoutMs,
-    requestTimeoutMs: REQUEST_BASE_MS + 2 * electionTimeoutMs,
+    requestTimeoutMs: requestTimeoutOf(electionTimeoutMs),
     snapshotCount: config.snapshotCount || 10_000,
     quotaBytes: quota < 0 ? null : quota || DEFAULT_QUOTA_BYTES,
     compactionBatchLimit: config.compactionBatchLimit || 1000,
@@ -336,4 +336,8 @@ function discoveryFields(config: Settings): Readonly<Record<string, string | boo
 /** The quota reported in Status and metrics. As in etcd, a disabled quota stays negative. */
 export function shownQuota({ quotaBackendBytes }: Settings): number {
   return quotaBackendBytes || DEFAULT_QUOTA_BYTES;
+}
+
+export function requestTimeoutOf(electionTimeoutMs: number): number {
+  return REQUEST_BASE_MS + 2 * electionTimeoutMs;
 }

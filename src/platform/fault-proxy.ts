@@ -31,6 +31,8 @@ const QUEUED_CHUNKS_MAX = 4096;
 export class FaultProxy {
   /** Whether a client has ever connected, even if a fault refused it. */
   wasUsed = false;
+  /** Is called for each client that connects, even if a fault refuses it. */
+  onConnection: (() => void) | undefined;
   readonly #clock: Clock;
   readonly #host: string;
   readonly #faults = new FaultSet<Rule>(() => this.#flush());
@@ -56,6 +58,7 @@ export class FaultProxy {
     const options = { allowHalfOpen: true, noDelay: true };
     const server = createServer(options, (client) => {
       this.wasUsed = true;
+      this.onConnection?.();
       if (this.#faults.hit(isCut).length > 0) client.destroy();
       else this.#join(client, connect({ ...address, ...options }), target);
     });

@@ -384,7 +384,7 @@ export class Loop {
     // not support that and is unreachable, keep the proposals here, where they cannot get lost.
     const isBound = !isLeader && peers.checksProposalTerms(lead);
     if (isBound || !this.#link.isLost) proposals.submitTo(raft, isBound);
-    else proposals.withhold(this.#nowMs, raft.term);
+    else proposals.withhold(this.#nowMs);
   }
 
   #onRole(role: Role): void {

@@ -6,19 +6,12 @@ import { settle } from '../../test/support/gate.ts';
 import { must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
-import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import { type Conditions, lostProposalError, Proposals } from './proposals.ts';
 import { ReadBarriers } from './read-barriers.ts';
 import { RequestIds, Waiters } from './waiting.ts';
 
 function newCaller(more = {}) {
-  const deviations: string[] = [];
-  return {
-    cancelled: false,
-    deviations,
-    onDeviation: (how: string) => deviations.push(how),
-    ...more,
-  };
+  return { cancelled: false, ...more };
 }
 
 /** Returns a function that tells how the promise has settled so far. */
@@ -74,48 +67,29 @@ describe('a proposal', () => {
   );
 
   it('waits until a leadership transfer ends, but is dropped when behaving as etcd', async () => {
-    const caller = newCaller();
-    for (const conditions of [{}, { caller: { cancelled: false } }, { caller }]) {
+    for (const conditions of [{}, { caller: newCaller() }]) {
       const { submit } = proposed(conditions);
       expect([submit({ isTransferring: true }), submit()]).toEqual([false, true]);
     }
-    expect(caller.deviations).toEqual([ETCD_OUTCOMES.writeInTransfer]);
     const asEtcd = proposed({}, false);
     asEtcd.submit({ isTransferring: true });
     expect([await asEtcd.outcome(), asEtcd.submit()]).toEqual([errors.proposalDropped, false]);
   });
 
-  it.each([
-    [10, 4, [ETCD_OUTCOMES.write]],
-    [10, 3, []],
-    [9, 4, []],
-  ])(
-    'withheld from a leader reports a deviation from etcd only if a later leader gets it (withheld at %d ms, sent in term %d, deviations: %j)',
-    (atMs, term, deviations) => {
-      const caller = newCaller();
-      const { proposals, submit } = proposed({ caller });
-      proposals.withhold(atMs, 3);
-      submit({ term });
-      expect(caller.deviations).toEqual(deviations);
-    },
-  );
-
   it('that was never sent fails with timeout if the leader was unreachable, and otherwise with deadlineExceeded', async () => {
     const [queued, withheld] = [proposed(), proposed()];
-    withheld.proposals.withhold(10, 3);
+    withheld.proposals.withhold(10);
     expect(await queued.expire(5010)).toBe(errors.deadlineExceeded);
     expect(await withheld.expire(5010)).toBe(errors.timeout);
   });
 
   it('that was lost in a leader change is retried only once, even if two new terms have begun', () => {
-    const caller = newCaller();
-    for (const conditions of [{ caller: { cancelled: false } }, { caller }]) {
+    for (const conditions of [{}, { caller: newCaller() }]) {
       const { proposals, submit } = proposed(conditions);
       submit({}, true);
       for (const term of [4, 5]) proposals.reachedTerm(term, 20);
       expect([submit({ term: 5 }), submit({ term: 5 })]).toEqual([true, false]);
     }
-    expect(caller.deviations).toEqual([ETCD_OUTCOMES.write]);
   });
 
   it('from the previous term blocks newer proposals while its outcome is unknown', () => {
@@ -203,11 +177,11 @@ describe('a linearizable read', () => {
   });
 
   it.each([
-    [undefined, 'resolved', [ETCD_OUTCOMES.read]],
-    [false, errors.leaderChanged, []],
+    [undefined, 'resolved'],
+    [false, errors.leaderChanged],
   ])(
     'fails on a leader change only if followsNewLeader is false (followsNewLeader=%s)',
-    async (follows, expected, deviations) => {
+    async (follows, expected) => {
       const { reads, open } = newReads(follows);
       const [early, late] = [newCaller(), newCaller()];
       const confirmed = watched(reads.join(0, early));
@@ -222,7 +196,6 @@ describe('a linearizable read', () => {
       reads.release(5);
       const outcomes = await Promise.all([confirmed, ...waiting].map((outcome) => outcome()));
       expect(outcomes).toEqual(['resolved', expected, expected, 'resolved']);
-      expect([early.deviations, late.deviations]).toEqual([[], deviations]);
     },
   );
 

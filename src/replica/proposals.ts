@@ -23,7 +23,6 @@
 import { type EtcdError, errors } from '../base/errors.ts';
 import { type Cancellable, isAbandoned } from '../base/ports.ts';
 import type { MemberId, Term } from '../base/types.ts';
-import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import type { Raft } from '../raft/raft.ts';
 import { Waiters } from './waiting.ts';
 
@@ -72,11 +71,8 @@ export class Proposals {
    * proposal has either been applied, or is known to be lost and is proposed again.
    */
   #boundTerm: Term | null = null;
-  /**
-   * When, and in which term, the queued proposals were last kept back instead of being forwarded,
-   * because the leader was unreachable.
-   */
-  #withheld = { atMs: Number.NEGATIVE_INFINITY, term: 0 };
+  /** When the queued proposals were last kept back, because the leader was unreachable. */
+  #withheldMs = Number.NEGATIVE_INFINITY;
 
   /**
    * `graceMs` is how long a proposal of an earlier term that cannot be retried is still waited for,
@@ -103,12 +99,12 @@ export class Proposals {
    * is unreachable. etcd would have sent and lost them, so if they time out they get the error that
    * etcd gives for a lost proposal.
    */
-  withhold(nowMs: number, term: Term): void {
-    this.#withheld = { atMs: nowMs, term };
+  withhold(nowMs: number): void {
+    this.#withheldMs = nowMs;
   }
 
   #wasWithheld(sinceMs: number | null): boolean {
-    return sinceMs !== null && sinceMs <= this.#withheld.atMs;
+    return sinceMs !== null && sinceMs <= this.#withheldMs;
   }
 
   /**
@@ -124,7 +120,7 @@ export class Proposals {
     // them, they will be retried, and newer proposals must not get into the log before them.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
     for (const [id, offer] of this.#unaccepted) {
-      const { kind, data, onlyInTerm, caller } = offer;
+      const { kind, data, onlyInTerm } = offer;
       if (isAbandoned(offer.caller)) {
         // The caller has cancelled. Move the proposal's deadline into the past, so that the
         // proposal is removed and rejected when the replica's loop next checks the deadlines.
@@ -136,8 +132,7 @@ export class Proposals {
         continue;
       }
       if (raft.isTransferring) {
-        if (this.#rescuesWrites) caller?.onDeviation?.(ETCD_OUTCOMES.writeInTransfer);
-        else this.#refuse(id, errors.proposalDropped);
+        if (!this.#rescuesWrites) this.#refuse(id, errors.proposalDropped);
         continue;
       }
       // Keep a conf change queued until an entry of the current term has been applied. A new leader
@@ -151,10 +146,6 @@ export class Proposals {
       this.#unaccepted.delete(id);
       this.#inFlight.set(id, { term, retry: isBound ? offer : null });
       if (isBound) this.#boundTerm = term;
-      // Tell the test kit if etcd would have lost this proposal: it was kept back from an
-      // unreachable leader, and now goes to the leader of a later term.
-      if (caller?.onDeviation === undefined || this.#withheld.term === term) continue;
-      if (this.#wasWithheld(this.outcomes.sinceMs(id))) caller.onDeviation(ETCD_OUTCOMES.write);
     }
   }
 
@@ -194,10 +185,7 @@ export class Proposals {
       if (proposal.retry === null) this.outcomes.shorten(id, nowMs + this.#graceMs);
       else retries.push([id, proposal.retry]);
     }
-    for (const [id, { caller }] of retries) {
-      this.#inFlight.delete(id);
-      caller?.onDeviation?.(ETCD_OUTCOMES.write);
-    }
+    for (const [id] of retries) this.#inFlight.delete(id);
     this.#unaccepted = new Map([...retries, ...this.#unaccepted]);
     return true;
   }

@@ -13,7 +13,6 @@ import { bytesFromU64 } from '../base/bytes.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import type { Cancellable } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
-import { ETCD_OUTCOMES } from '../config/behavior.ts';
 import { type RequestIds, Waiters } from './waiting.ts';
 
 /**
@@ -111,12 +110,7 @@ export class ReadBarriers {
       this.#joining = this.#rounds.add(this.#unconfirmed, nowMs, this.#timeoutMs);
     }
     const confirmed = this.#joining;
-    if (caller === undefined) return confirmed;
-    if (this.#followsNewLeader) {
-      if (caller.onDeviation !== undefined)
-        this.#onLeaderChange(() => caller.onDeviation?.(ETCD_OUTCOMES.read));
-      return confirmed;
-    }
+    if (caller === undefined || this.#followsNewLeader) return confirmed;
     return new Promise((resolve, reject) => {
       confirmed.then(resolve, reject);
       this.#onLeaderChange(() => reject(errors.leaderChanged));

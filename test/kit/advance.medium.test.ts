@@ -5,12 +5,13 @@
 
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
+import type { Etcd, EtcdCluster } from '../../src/index.ts';
 import { Pause } from '../../src/kit/embed/faults/pause.ts';
 import { PeerNetwork } from '../../src/kit/embed/faults/peers.ts';
 import { openTime } from '../../src/kit/embed/time/time.ts';
 import { FaultProxy } from '../../src/platform/fault-proxy.ts';
 import { seededRandom } from '../../src/platform/random.ts';
+import { startCluster } from '../support/probed-kit.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
 const TIMED_OUT = 'lost TCP streaming connection with remote peer: i/o timeout';

@@ -1,7 +1,8 @@
 // After `leader()`, the kit's clients work whichever member they were using.
 import { describe, expect, it } from 'vitest';
-import { type EtcdCluster, startCluster } from '../../src/index.ts';
+import type { EtcdCluster } from '../../src/index.ts';
 import { makeLeader } from '../support/first-leader.ts';
+import { startCluster } from '../support/probed-kit.ts';
 
 const OPTIONS = { behaveAs: '3.7', time: 'manual' } as const;
 const FAULTS = {

@@ -1,7 +1,8 @@
 /** What the client does by itself uses up no fault of a test, and leaves no stream behind. */
 
 import { describe, expect, it } from 'vitest';
-import { type Etcd, type EtcdClient, startEtcd } from '../../src/index.ts';
+import type { Etcd, EtcdClient } from '../../src/index.ts';
+import { startEtcd } from '../support/probed-kit.ts';
 
 const LONG = { ttl: 600 };
 

@@ -4,8 +4,9 @@
  */
 
 import { describe, expect, it } from 'vitest';
-import { type Etcd, type EtcdCluster, startCluster, startEtcd } from '../../src/index.ts';
+import type { Etcd, EtcdCluster } from '../../src/index.ts';
 import { type PostOptions, post, postJson } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const BOTH = ['etcd-node', '3.7'] as const;
 const KEY = btoa('k');

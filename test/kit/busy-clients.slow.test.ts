@@ -14,10 +14,9 @@ import {
   type EtcdClient,
   type EtcdCluster,
   type Fault,
-  startCluster,
-  startEtcd,
 } from '../../src/index.ts';
 import { type Kind, type Objects, OPERATIONS } from '../../src/kit/embed/remote/operations.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 import { spyOnWarnings } from '../support/warnings.ts';
 
 /** Each loop stops after this many calls, which ends an operation that waits for it. */
@@ -128,6 +127,7 @@ const SHARED = {
   dump: async ({ server }: Scene) => expect(await server.dump()).toHaveProperty('busy'),
   history: async ({ server }: Scene) => expect(await server.history('busy')).not.toEqual([]),
   diff: async ({ server }: Scene) => expect(await server.diff(1)).toHaveProperty('busy'),
+  beginCleanup: ({ server }: Scene) => server.beginCleanup(),
   beginTest: ({ server }: Scene) => server.beginTest(),
   endTest: ({ server }: Scene) => server.endTest(),
 };
@@ -186,10 +186,12 @@ const OTHERS: { [K in Exclude<Kind, 'member' | 'cluster'>]: Rows<K> } = {
   fault: {
     hits: ({ link }) => expect(link.cut().hits).toBeGreaterThan(0),
     clear: ({ link }) => link.cut().clear(),
+    optional: ({ link }) => link.cut().optional(),
   },
   hold: {
     hits: async (scene) => expect((await held(scene)).hits).toBe(1),
     reached: held,
+    optional: async (scene) => (await held(scene)).optional(),
     release: async (scene) => (await held(scene)).release(),
     clear: async (scene) => (await held(scene)).clear(),
   },

@@ -1,8 +1,9 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { describe, expect, it } from 'vitest';
-import { type EtcdClient, key, op, startCluster, startEtcd } from '../../src/index.ts';
+import { type EtcdClient, key, op } from '../../src/index.ts';
 import { gatewayPut, post } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const MANUAL = { time: 'manual' } as const;
 

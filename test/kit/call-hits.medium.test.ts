@@ -1,8 +1,9 @@
 /** A fault is used up and counted only by a call that it affects, and is reported if none comes. */
 
 import { describe, expect, it } from 'vitest';
-import { type Etcd, key, op, startCluster, startEtcd } from '../../src/index.ts';
+import { type Etcd, key, op } from '../../src/index.ts';
 import { gatewayPut, post } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const MANUAL = { time: 'manual' } as const;
 const LOST = { isCarriedOut: true, code: 'DATA_LOSS' } as const;
@@ -173,7 +174,7 @@ describe('unhitFaults', () => {
   const reasons = (etcd: Etcd) =>
     etcd.callLog().unhitFaults[0]?.nearMisses.map((line) => line.replace(/.*default /, ''));
 
-  it('lists link, disk and call faults that were never triggered, and keeps them across reset()', async () => {
+  it('lists link, disk and call faults that were never triggered, until reset()', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link({ name: 'app' });
     link.blackHole().clear();
@@ -183,8 +184,9 @@ describe('unhitFaults', () => {
     const unhit = ['app.blackHole()', 'default.disturbDisk({"error":"EIO"})'];
     expect(texts(etcd)).toEqual([...unhit, 'default.fail({})']);
     await gatewayPut(etcd, 'a');
-    await etcd.reset();
     expect(texts(etcd)).toEqual(unhit);
+    await etcd.reset();
+    expect(texts(etcd)).toEqual([]);
   });
 
   it('lists only the latest 100 faults that were never triggered', async () => {

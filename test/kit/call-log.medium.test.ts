@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { type Etcd, key, op, startCluster, startEtcd, ValueError } from '../../src/index.ts';
+import { type Etcd, key, op, ValueError } from '../../src/index.ts';
 import { gatewayPut, post } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const MANUAL = { time: 'manual' } as const;
 

@@ -1,15 +1,11 @@
 // The call log, holds and faults work alike through each way to the kit, for each kind of client.
-import { createRequire } from 'node:module';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { connect, type Etcd, type EtcdInThread, startEtcd } from '../../src/index.ts';
+import { connect, type Etcd, type EtcdInThread } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
 import { controlCaller, type Described } from '../support/control.ts';
 import { post as gateway, gatewayPut } from '../support/post.ts';
+import { PROBED, startEtcd, startEtcdInThread } from '../support/probed-kit.ts';
 
-/** A thread runs the built package. */
-const built: typeof import('../../src/index.ts') = createRequire(import.meta.url)(
-  '../../dist/index.js',
-);
 const MANUAL = { time: 'manual' } as const;
 const timeout = '1m';
 
@@ -29,12 +25,12 @@ async function overHttp(options = {}): Promise<EtcdInThread> {
         };
       },
     });
-  return handle(await post('/stores', { ...MANUAL, ...options })) as EtcdInThread;
+  return handle(await post('/stores', { ...PROBED, ...MANUAL, ...options })) as EtcdInThread;
 }
 
 const KITS: Record<string, (options?: object) => Promise<Etcd | EtcdInThread>> = {
   'in process': (options) => startEtcd({ ...MANUAL, ...options }),
-  'in a thread': (options) => built.startEtcdInThread({ ...MANUAL, ...options }),
+  'in a thread': (options) => startEtcdInThread({ ...MANUAL, ...options }),
   'over the control API': overHttp,
 };
 
@@ -148,11 +144,12 @@ describe.each(Object.entries(KITS))('the test kit, used %s,', (_, start) => {
         id: expect.any(Number),
         text: 'default.fail({"method":"put"})',
         nearMisses: [expect.stringContaining('2 more like it'), expect.stringContaining('txn')],
+        message: expect.stringContaining('was never hit'),
       },
     ]);
   });
 
-  it('logs that etcd would have kept the key of a cancelled lock call, and logs a lease expiry', async () => {
+  it('logs a cancelled lock call, and a lease expiry', async () => {
     await using etcd = await start({ auth: { rootPassword: 'secret' } });
     const login = await gateway(etcd, 'auth/authenticate', { name: 'root', password: 'secret' });
     const { token } = (await login.json()) as { token: string };
@@ -164,12 +161,12 @@ describe.each(Object.entries(KITS))('the test kit, used %s,', (_, start) => {
     await expect.poll(async () => Object.keys(await etcd.dump())).toHaveLength(2);
     abort.abort();
     await waiting;
-    const spared = 'left its key in the queue until the lease expired';
-    expect(await etcd.waitForCall({ method: 'lock', count: 2 })).toMatchObject({ spared });
-    expect((await etcd.calls({ method: 'lock' }))[0]).not.toHaveProperty('spared');
+    expect(await etcd.waitForCall({ method: 'lock', count: 2 })).toHaveProperty(
+      'isAbandoned',
+      true,
+    );
     await etcd.advance('7500ms');
-    const { entries, text } = await etcd.callLog();
-    expect(text).toContain(`(spared: on etcd it would have ${spared})`);
+    const { entries } = await etcd.callLog();
     expect(entries.at(-1)).toMatchObject({ type: 'lease', lease: '7' });
   });
 });

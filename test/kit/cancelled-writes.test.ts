@@ -1,8 +1,9 @@
 /** What becomes of a write whose client has given up, and of a lease on a paused member. */
 
 import { expect, it } from 'vitest';
-import { connect, startCluster, startEtcd } from '../../src/index.ts';
+import { connect } from '../../src/index.ts';
 import { post } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const PUTS = {
   async gRPC(url: string) {

@@ -1,6 +1,7 @@
 // The client while members in memory lose their power; test/compat does the same to processes.
-import { startCluster } from '../../src/index.ts';
+
 import { faultStories } from '../support/fault-stories.ts';
+import { startCluster } from '../support/kit.ts';
 
 for (const size of [1, 3]) {
   faultStories(`${size} in memory`, async () => {

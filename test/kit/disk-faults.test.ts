@@ -4,7 +4,8 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type DiskFault, startCluster, startEtcd, ValueError } from '../../src/index.ts';
+import { type DiskFault, ValueError } from '../../src/index.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 let folder = '';
 

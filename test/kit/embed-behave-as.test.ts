@@ -29,9 +29,12 @@ async function leastTtlOf(server: Server): Promise<number> {
   return Number(((await response.json()) as { TTL: string }).TTL);
 }
 
-describe.each(['3.7', 'etcd-node'] as const)('behaveAs %s', (behaveAs) => {
+describe.each([
+  ['3.7', {}],
+  ['etcd-node', { behaveAs: 'etcd-node' }],
+] as const)('behaveAs %s, from the options %j,', (behaveAs, options) => {
   it('applies in a thread, also after a restart or reset and in a fork', async () => {
-    await using etcd = await built.startEtcdInThread({ behaveAs });
+    await using etcd = await built.startEtcdInThread(options);
     await using fork = await etcd.fork();
     expect(await behaviorOf(fork)).toBe(behaveAs);
     for (const operation of [() => undefined, etcd.restart, etcd.reset]) {
@@ -41,8 +44,8 @@ describe.each(['3.7', 'etcd-node'] as const)('behaveAs %s', (behaveAs) => {
   });
 
   it('applies to the stores, clusters and added members of the control API', async () => {
-    const store = await post('/stores', { behaveAs });
-    const cluster = await post('/clusters', { size: 1, behaveAs, time: 'manual' });
+    const store = await post('/stores', options);
+    const cluster = await post('/clusters', { size: 1, ...options, time: 'manual' });
     const added = await post(`${cluster.path}/addMember`);
     for (const server of [store, cluster, added]) expect(await behaviorOf(server)).toBe(behaveAs);
     for (const { path } of [store, cluster]) await close(path);
@@ -59,9 +62,9 @@ it('the control API rejects an unknown or numeric behaveAs', async () => {
 });
 
 it.each([
-  [{}, 1],
-  [{ behaveAs: '3.7' }, 2],
-  [{ behaveAs: '3.7', heartbeatInterval: 20, electionTimeout: 200 }, 1],
+  [{ behaveAs: 'etcd-node' }, 1],
+  [{}, 2],
+  [{ heartbeatInterval: 20, electionTimeout: 200 }, 1],
 ] as const)(
   'with the options %j, the election timeout gives a minimum lease TTL of %i s',
   async (options, ttl) => {

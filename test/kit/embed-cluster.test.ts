@@ -4,8 +4,9 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { type Etcd, type EtcdCluster, startCluster, startEtcd } from '../../src/index.ts';
+import type { Etcd, EtcdCluster } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const FAST = { memory: true, heartbeatInterval: 20, electionTimeout: 200 } as const;
 

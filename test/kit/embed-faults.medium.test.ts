@@ -4,7 +4,8 @@ import { createRequire } from 'node:module';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import type * as api from '../../src/index.ts';
-import { type EtcdCluster, startCluster, startEtcd, ValueError } from '../../src/index.ts';
+import { type EtcdCluster, ValueError } from '../../src/index.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const MANUAL = { time: 'manual' } as const;
 const SHARED = { time: 'manual', clientTime: 'manual' } as const;

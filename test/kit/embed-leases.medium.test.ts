@@ -1,16 +1,13 @@
 /** `expireLeases` expires the leases of a client that is cut off, and fails if there is none. */
 
-import { createRequire } from 'node:module';
 import { Etcd3 } from 'etcd3';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type * as api from '../../src/index.ts';
-import { startCluster, startEtcd } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
 import { controlCaller } from '../support/control.ts';
 import { post as gateway, gatewayPut } from '../support/post.ts';
+import { startCluster, startEtcd, startEtcdInThread } from '../support/probed-kit.ts';
 
-// A thread needs the build.
-const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
 const MANUAL = { time: 'manual' } as const;
 
 async function register(client: api.EtcdClient, key: string, ttl = 600) {
@@ -23,7 +20,7 @@ it.each([
   ['a store', () => startEtcd()],
   ['a store with TLS and auth', () => startEtcd({ tls: true, auth: true })],
   ['a store without a call log', () => startEtcd({ callLogSize: 0 })],
-  ['a thread', () => built.startEtcdInThread()],
+  ['a thread', () => startEtcdInThread()],
   ['a cluster', () => startCluster(3, MANUAL)],
 ])('expireLeases() expires only the leases of the disconnected client, on %s', async (_, start) => {
   await using etcd = await start();
@@ -31,7 +28,7 @@ it.each([
   const lost = [await register(frozen.client, 'long'), await register(frozen.client, 'short', 300)];
   const kept = [await register(healthy.client, 'linked'), await register(etcd.client, 'direct')];
   await frozen.blackHole();
-  expect(await frozen.expireLeases()).toEqual([
+  expect(await frozen.expireLeases({ notifyHolder: true })).toEqual([
     { id: String(lost[1]?.id), keys: ['short'] },
     { id: String(lost[0]?.id), keys: ['long'] },
   ]);
@@ -68,13 +65,13 @@ it('expireLeases() does not advance time, and a paused client learns of the expi
   const link = await etcd.link();
   const [lease, other] = [await register(link.client, 'a'), await register(etcd.client, 'b')];
   const pause = link.pause();
-  await link.expireLeases();
+  await link.expireLeases({ notifyHolder: true });
   expect(lease.signal.aborted).toBe(false);
   pause.clear();
   expect(lease.signal.aborted).toBe(true);
   expect((await etcd.client.rpc.leaseTimeToLive({ id: other.id })).ttl).toBe(600);
   const { text, entries } = etcd.callLog();
-  expect(text).toContain('link1.expireLeases()');
+  expect(text).toContain('link1.expireLeases({"notifyHolder":true})');
   expect(entries.filter(({ type }) => type === 'lease')).toMatchObject([
     { lease: String(lease.id), text: expect.stringContaining('deleted "a"') },
   ]);

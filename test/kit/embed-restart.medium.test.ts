@@ -1,15 +1,13 @@
 /** Stores and clusters have the same operations, and the next call works once one has resolved. */
 
 import { mkdtempSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type * as api from '../../src/index.ts';
-import { connect, startCluster, startEtcd } from '../../src/index.ts';
+import { connect } from '../../src/index.ts';
+import { startCluster, startEtcd, startEtcdInThread } from '../support/probed-kit.ts';
 
-// A thread needs the build.
-const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
 const MANUAL = { time: 'manual' } as const;
 /** A busy machine causes no election with this timeout. */
 const CALM = { heartbeatInterval: 100, electionTimeout: 5000 } as const;
@@ -30,7 +28,7 @@ describe('an embedded store', () => {
     ['in manual time', () => startEtcd({ ...MANUAL, clientTime: 'manual' })],
     ['with TLS and auth', () => startEtcd({ tls: true, auth: true })],
     ['on disk', () => startEtcd({ dataDir: mkdtempSync(join(tmpdir(), 'etcd-restart-')) })],
-    ['in a thread', () => built.startEtcdInThread()],
+    ['in a thread', () => startEtcdInThread()],
   ])('%s restarts with its data, watches and leases', async (_, start) => {
     await using etcd = await start();
     const [{ client, clientUrls }, link] = [etcd, await etcd.link()];
@@ -167,7 +165,7 @@ describe("a client's next write succeeds", () => {
     const link = await etcd.link();
     await expectWritesAfter([link.client], () => link[name]().clear());
     await expectWritesAfter([link.client], () => link[name]() && etcd.heal());
-    await using thread = await built.startEtcdInThread();
+    await using thread = await startEtcdInThread();
     const remote = await thread.link();
     await expectWritesAfter([remote.client], async () => (await remote[name]()).clear());
   });

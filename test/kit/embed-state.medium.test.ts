@@ -7,7 +7,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { connect, startCluster, startEtcd } from '../../src/index.ts';
+import { connect } from '../../src/index.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 let dataDir = '';
 beforeEach(async () => {

@@ -44,6 +44,14 @@ it('the scan of the docs finds more than eight examples, including the test file
   expect(examples.map(({ text }) => text)).toContain(read('examples/embedded/registry.test.js'));
 });
 
+it('no example of the manual makes up for a default, or heals by hand', () => {
+  const crutch = /behaveAs: '3.7'|"3\.7"|--behave-as.3\.7|time="real"|\.[hH]eal\(|\/heal\b/;
+  const blocks = pages
+    .filter((page) => page.endsWith('.md'))
+    .flatMap((page) => blocksOf(read(page)));
+  expect(blocks.filter(({ text }) => crutch.test(text))).toEqual([]);
+});
+
 describe.each(examples)('example %# in $page', ({ page, text, printed }) => {
   const tags = page === 'README.md' ? [] : ['ci-long'];
   const isTest = /^(test|clusterTest)\(/m.test(text);

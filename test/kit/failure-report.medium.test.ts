@@ -3,6 +3,7 @@
 import { expect, it } from 'vitest';
 import type { EtcdClient } from '../../src/index.ts';
 import { startLogged, startLoggedCluster } from '../../src/kit/embed/fixture.ts';
+import { PROBED } from '../support/probed-kit.ts';
 
 async function poll(client: EtcdClient, calls: number): Promise<void> {
   const read = () => client.get('poll', { serializable: true }).catch(String);
@@ -10,7 +11,7 @@ async function poll(client: EtcdClient, calls: number): Promise<void> {
 }
 
 it.each([10_000, 100])('shows them after 200 calls, in a log of %i', async (callLogSize) => {
-  const { etcd, logs } = await startLogged({ callLogSize });
+  const { etcd, logs } = await startLogged({ ...PROBED, callLogSize });
   await using _ = etcd;
   const { client } = etcd;
   await client.put('leader', 'a', { lease: await client.lease(600) });
@@ -43,7 +44,11 @@ it.each([10_000, 100])('shows them after 200 calls, in a log of %i', async (call
 });
 
 it('shows a crash, a call that it has failed, and one that still hangs', async () => {
-  const { etcd: cluster, logs } = await startLoggedCluster({ behaveAs: '3.7', time: 'manual' });
+  const { etcd: cluster, logs } = await startLoggedCluster({
+    ...PROBED,
+    behaveAs: '3.7',
+    time: 'manual',
+  });
   await using _ = cluster;
   const leader = await cluster.leader();
   const { client } = leader;
@@ -58,7 +63,7 @@ it('shows a crash, a call that it has failed, and one that still hangs', async (
 });
 
 it('repeats no entry, is bounded, and forgets the faults before a reset', async () => {
-  const { etcd, logs } = await startLogged({});
+  const { etcd, logs } = await startLogged({ ...PROBED });
   await using _ = etcd;
   await poll(etcd.client, 60);
   etcd.pause().clear();

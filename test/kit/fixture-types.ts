@@ -31,5 +31,5 @@ vitest.test('a', { behavesAs: '3.7' }, () => undefined);
 
 for (const { useEtcd, useCluster } of [jest, node, vitest]) {
   useEtcd({ behaveAs: '3.7' }).etcd.heal();
-  useCluster({ size: 5, unhitFaults: 'warn' }).cluster.heal();
+  useCluster({ size: 5, unhitFaults: 'ignore' }).cluster.heal();
 }

@@ -7,7 +7,7 @@ import { rmSync } from 'node:fs';
 import { afterEach, describe, it } from 'node:test';
 import { Etcd3 } from 'etcd3';
 import { clusterTest, test } from 'etcd-node/node-test';
-const manual = { behaveAs: '3.7', time: 'manual' };
+const manual = { time: 'manual' };
 const events = [];
 let stop;
 
@@ -49,14 +49,27 @@ clusterTest('ok: has options', { ...manual, size: 2, timeout: 60000 }, ({ cluste
 });
 it('ok: finds the last cluster closed', () => assert.rejects(earlier.leader(), /is closed/));
 test('bad: misspelt', { behavesAs: '3.7' }, ({ etcd }) => {});
-test('bad: unhit', { unhitFaults: 'fail' }, ({ etcd }) => void etcd.fail());
+test('bad: unhit', manual, ({ etcd, client }) => {
+  etcd.fail();
+  stop = () => client.put('a', '1');
+});
+test('ok: is healed for its cleanup', async ({ etcd, client }) => {
+  etcd.fail({ method: 'put', times: 2 });
+  await assert.rejects(client.put('a', '1'));
+  stop = () => client.put('a', '1');
+});
 clusterTest('bad: asserts', manual, async ({ cluster, client }) => {
   await cluster.crash((await cluster.leader()).name);
   await cluster.leader();
   await cluster.advance('5s');
   assert.equal(await client.get('missing'), 'there', 'the key is missing');
 });
-test('bad: hangs', manual, ({ etcd }) => new Promise((resolve) => setTimeout(resolve, 2000)), 500);
+test('bad: hangs', manual, ({ etcd, client }) => {
+  etcd.fail({ method: 'put' });
+  stop = () => client.put('a', '1').then(() => events.push('healed'));
+  return new Promise((resolve) => setTimeout(resolve, 4000));
+}, 2000);
+it('ok: has healed after the timeout', () => assert.ok(events.includes('healed')));
 test.skip('skipped', manual, () => assert.fail());
 test.todo('to do');
 assert.throws(() => test('late options', () => {}, manual), /options/);
@@ -126,17 +139,7 @@ test.describe('suite options', { ...manual, orderSeed: 1 }, () => {
     });
   });
 });
-test.describe('misspelt', { behavesAs: '3.7' }, () => test('bad: its suite', ({ etcd }) => {}));
-describe('overrides', () => {
-  test.override({ etcdOptions: manual });
-  test('ok: keeps behaveAs', ({ etcd }) => assert.notEqual(etcd.orderSeed, null));
-  describe('nested', () => {
-    test.override({ etcdOptions: { seed: { a: '1' } } });
-    test('ok: drops behaveAs', ({ etcd }) => assert.equal(etcd.orderSeed, null));
-    test('ok: repeats behaveAs', manual, ({ etcd }) => {});
-  });
-  test.extend({ etcdOptions: manual }).extend({ own: 1 }).extend({ etcdOptions: {} });
-});`;
+test.describe('misspelt', { behavesAs: '3.7' }, () => test('bad: its suite', ({ etcd }) => {}));`;
 
 const TIMEOUT_MS = 400_000;
 const CASES = [
@@ -172,12 +175,6 @@ for (const { runner, own, tags } of CASES) {
         expect(result.output).not.toContain('test at node_modules');
       },
     );
-
-    it('the fixtures warn only where Vitest drops an outer behaveAs', () => {
-      expect(result.output.match(/(?<=behaveAs has no effect in )[^,]+/g)).toEqual(
-        own === FOR_VITEST ? ['extend()', 'the test "ok: drops behaveAs"'] : null,
-      );
-    });
 
     it('the etcd fixture logs no slow-disk warning when time advances', () => {
       expect(result.output).not.toContain('slow disk');

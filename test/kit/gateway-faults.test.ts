@@ -1,8 +1,9 @@
 // A client of the JSON gateway, as Patroni is, meets each fault that a gRPC client meets.
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import type { Etcd } from '../../src/index.ts';
 import { gatewayPut, post } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 
 const MANUAL = { time: 'manual' } as const;
 const WATCH = { create_request: { key: btoa('a') } };
@@ -123,9 +124,9 @@ it.each(['ENOSPC', 'EIO'] as const)(
 );
 
 describe('a client link', () => {
-  it('with isAdvertised shows its own URLs in the member list, only to its clients', async () => {
+  it('shows its own URLs in the member list, only to its clients', async () => {
     await using cluster = await startCluster(2, MANUAL);
-    const [plain, link] = [await cluster.link(), await cluster.link({ isAdvertised: true })];
+    const [another, link] = [await cluster.link(), await cluster.link()];
     const discovered = async (to: Pick<Etcd, 'clientUrls'>) =>
       (await (await post(to, 'cluster/member/list', {})).text()).match(
         /(?<="clientURLs":\[")[^"]+/g,
@@ -133,8 +134,8 @@ describe('a client link', () => {
     expect((await discovered(link))?.sort()).toEqual(link.clientUrls.toSorted());
     const { members } = await link.client.rpc.memberList({});
     expect(members.flatMap(({ clientUrls }) => clientUrls)).toEqual(await discovered(link));
-    for (const other of [plain, cluster]) {
-      expect((await discovered(other))?.sort()).toEqual(cluster.clientUrls.toSorted());
+    for (const other of [another, cluster]) {
+      expect((await discovered(other))?.sort()).toEqual(other.clientUrls.toSorted());
     }
   });
 

@@ -51,6 +51,8 @@ it('no idle-lease warning is emitted if the lease is renewed at any member or re
   await advancing;
   sleep(4);
   await cluster.client.rpc.leaseRevoke({ id });
+  // The sleep takes no real time, so wait for the leader, which may apply the revocation late.
+  await cluster.dump();
   expect(sleep(60)).toEqual([]);
 });
 

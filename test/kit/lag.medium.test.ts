@@ -5,7 +5,8 @@
 
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
+import type { Etcd, EtcdCluster } from '../../src/index.ts';
+import { startCluster } from '../support/probed-kit.ts';
 
 /** On a busy machine, most lags end before the next call arrives. An idle one needs few rounds. */
 const ROUNDS_MAX = 1000;

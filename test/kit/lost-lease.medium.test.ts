@@ -1,16 +1,12 @@
 /** One instance loses its lease: `expireLeases` with options, and the warning of `advance`. */
 
 import { once } from 'node:events';
-import { createRequire } from 'node:module';
 import { Etcd3 } from 'etcd3';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type * as api from '../../src/index.ts';
-import { startCluster, startEtcd } from '../../src/index.ts';
 import { post } from '../support/post.ts';
+import { startCluster, startEtcd, startEtcdInThread } from '../support/probed-kit.ts';
 import { spyOnWarnings } from '../support/warnings.ts';
 
-// A thread needs the build.
-const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
 const OPTIONS = { behaveAs: '3.7', time: 'manual' } as const;
 
 /** Holds `key` with an etcd3 lease, whose next renewal would come after the test's timeout. */
@@ -29,7 +25,7 @@ async function holder({ clientUrls }: { clientUrls: readonly string[] }, key: st
 describe('expireLeases() with options', () => {
   it.each([
     ['a store', () => startEtcd()],
-    ['a thread', () => built.startEtcdInThread()],
+    ['a thread', () => startEtcdInThread()],
     ['a cluster', () => startCluster(3, OPTIONS)],
   ])(
     'selects leases by a key or a prefix, and notifies only on request, on %s',
@@ -42,7 +38,7 @@ describe('expireLeases() with options', () => {
       await etcd.client.put('a/2', '', { lease: own });
       const expired = await etcd.expireLeases({ prefix: 'a/' });
       expect(expired.map(({ keys }) => keys)).toEqual([['a/1'], ['a/2']]);
-      expect(own.signal.aborted).toBe(true);
+      expect(own.signal.aborted).toBe(false);
 
       await Promise.all([
         once(told.lease, 'lost'),

@@ -238,7 +238,7 @@ describe('the orderSeed that randomizes the order of concurrent events', () => {
     await using origin = etcd;
     await using fork = await etcd.fork();
     await using given = await startCluster(1, { behaveAs: '3.7', orderSeed: 0 });
-    await using plain = await startEtcd();
+    await using plain = await startEtcd({ behaveAs: 'etcd-node' });
     expect([origin, fork, given, plain].map((each) => each.orderSeed)).toEqual([42, 42, 0, null]);
     expect(logs()).toContain('ETCD_NODE_ORDER_SEED=42\n');
     vi.stubEnv('ETCD_NODE_ORDER_SEED', 'x');

@@ -39,7 +39,7 @@ const hasNamespaces = spawnSync('unshare', ['--net', 'true']).status === 0;
 describe.runIf(hasNamespaces)("an embedded member's ports", { timeout: 30_000 }, () => {
   it.each(['stop', 'crash'])('stay reserved and refuse connections after a %s', async (how) => {
     const { own, free, connection } = await run(`
-      const cluster = await startCluster(1);
+      const cluster = await startCluster(1, { unhitFaults: 'ignore' });
       const own = portsOf(cluster.member('m1'));
       await cluster.${how}('m1');
       const free = await freePorts();

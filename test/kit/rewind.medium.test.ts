@@ -1,20 +1,16 @@
 /** `checkpoint` and `rewind`, as docs/testing/rewind.md describes them. */
 
-import { createRequire } from 'node:module';
 import { describe, expect, it, vi } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
 import type { EtcdClient } from '../../src/client/client.ts';
 import { op } from '../../src/client/kv/txn.ts';
 import { startControl } from '../../src/kit/control/server.ts';
-import { startCluster } from '../../src/kit/embed/cluster.ts';
-import { type EmbeddedEtcd, type Etcd, startEtcd } from '../../src/kit/embed/member.ts';
+import type { EmbeddedEtcd, Etcd } from '../../src/kit/embed/member.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { controlCaller } from '../support/control.ts';
 import { gatewayPut } from '../support/post.ts';
+import { startCluster, startEtcd, startEtcdInThread } from '../support/probed-kit.ts';
 
-const built: typeof import('../../src/index.ts') = createRequire(import.meta.url)(
-  '../../dist/index.js',
-);
 const seed = { a: '1', b: '2', c: '3' };
 /** In manual time, a busy machine causes no election and no expiry. */
 const OPTIONS = { seed, time: 'manual' } as const;
@@ -32,7 +28,7 @@ async function keysAt(client: EtcdClient, revision?: number) {
 it.each([
   ['a member', () => startEtcd(OPTIONS)],
   ['a member with TLS and auth', () => startEtcd({ ...OPTIONS, tls: true, auth: true })],
-  ['a thread', () => built.startEtcdInThread(OPTIONS)],
+  ['a thread', () => startEtcdInThread(OPTIONS)],
   ['a cluster', () => startCluster(3, OPTIONS)],
   ['a cluster on disk', () => startCluster(1, { seed, memory: false })],
 ])('a watch on %s sees a rewind as one revision with only the changed keys', async (_, start) => {
@@ -155,7 +151,7 @@ describe('rewind() with revisionPerKey', () => {
 
   it.each([
     ['a member with auth', () => startEtcd({ auth: true })],
-    ['a thread', () => built.startEtcdInThread()],
+    ['a thread', () => startEtcdInThread()],
     ['a cluster', () => startCluster(3, { time: 'manual' })],
   ])(
     'on %s deletes added keys newest first, and then restores keys oldest first',

@@ -18,18 +18,21 @@ it('etcd-node run passes server flags to every member', async () => {
   expect((await run(...flags, '--', process.execPath, '-e', script)).stdout).toBe('200 200 ');
 });
 
-it("etcd-node run --behave-as 3.7 serves gateway errors in etcd 3.7's format", async () => {
+it("etcd-node run serves gateway errors in etcd 3.7's format", async () => {
   const script = `fetch(process.env.ETCD_ENDPOINTS + '/v3/kv/put', { method: 'POST', body: '{}' })
     .then(async (response) => console.log(await response.text()))`;
-  const { stdout } = await run('--behave-as', '3.7', '--', process.execPath, '-e', script);
+  const { stdout } = await run('--', process.execPath, '-e', script);
   expect(JSON.parse(stdout)).toEqual({ code: 3, message: 'etcdserver: key is not provided' });
 });
 
-it('etcd-node run prints ETCD_NODE_ORDER_SEED only if the program fails', async () => {
-  const words = ['--behave-as=3.7', '--order-seed=7', '--', process.execPath, '-e'];
-  expect((await run(...words, '0')).stderr).not.toContain('SEED');
+it('etcd-node run prints ETCD_NODE_ORDER_SEED only if the program has made a call, and fails', async () => {
+  const words = ['--order-seed=7', '--', process.execPath, '-e'];
+  const call = "fetch(process.env.ETCD_ENDPOINTS + '/v3/kv/put', { method: 'POST', body: '{}' })";
+  expect((await run(...words, call)).stderr).not.toContain('SEED');
   const stderr = expect.stringContaining('ETCD_NODE_ORDER_SEED=7\n');
-  await expect(run(...words, 'process.exit(3)')).rejects.toMatchObject({ code: 3, stderr });
+  const failing = `${call}.then(() => process.exit(3))`;
+  await expect(run(...words, failing)).rejects.toMatchObject({ code: 3, stderr });
+  await expect(run(...words, 'process.exit(3)')).rejects.toMatchObject({ code: 3, stderr: '' });
 });
 
 const PRINT_ENV = ['--', process.execPath, '-p', 'JSON.stringify(process.env)'];

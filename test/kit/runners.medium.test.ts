@@ -129,19 +129,18 @@ describe('the fixture options unhitFaults and behaveAs', () => {
       .catch(() => {});
   }`;
   const SOURCE = `const body = (fault) => ${BODY};
-    check('warns', {}, body({ method: 'put', key: 'a' }));
-    check('fails', { unhitFaults: 'fail' }, body({ method: 'put', key: 'a' }));
-    check('has no log', { unhitFaults: 'fail', callLogSize: 0 }, body({ method: 'put' }));
+    check('fails', {}, body({ method: 'put', key: 'a' }));
+    check('has no log', { callLogSize: 0 }, body({ method: 'put' }));
     check('ignores', { unhitFaults: 'ignore' }, body({ method: 'put' }));
-    check('hits', { unhitFaults: 'fail' }, body({ isWrite: true }));
+    check('hits', {}, body({ isWrite: true }));
     const hasOldErrors = (expected) => async ({ etcd }) => {
       const response = await fetch(etcd.clientUrls[0] + '/v3/kv/put', { method: 'POST' });
       if ('error' in await response.json() !== expected) throw new Error('other behaviour');
     };
-    check('is as etcd', { behaveAs: '3.7' }, hasOldErrors(false));
-    check('is itself', {}, hasOldErrors(true));
+    check('is as etcd', {}, hasOldErrors(false));
+    check('is itself', { behaveAs: 'etcd-node' }, hasOldErrors(true));
     check('misspells', { unhitFaults: 'error' }, body({ isWrite: true }));
-    check('throws', { unhitFaults: 'fail' }, async ({ etcd }) => {
+    check('throws', {}, async ({ etcd }) => {
       etcd.pause().clear();
       throw new Error('on purpose');
     });`;
@@ -180,19 +179,15 @@ describe('the fixture options unhitFaults and behaveAs', () => {
       const { stdout, stderr } = await run('node', args, options).catch((error) => error);
       const lines: string[] = stdout.match(/^\[".*/gm) ?? [];
       expect(Object.fromEntries(lines.map((line) => JSON.parse(line))), stderr).toEqual({
-        warns: '',
         fails: expect.stringMatching(NEAR),
         'has no log': expect.stringMatching(/never hit, so it tested nothing.$/),
         ignores: '',
         hits: '',
         'is as etcd': '',
         'is itself': '',
-        misspells: expect.stringContaining('must be one of warn, fail, ignore'),
+        misspells: expect.stringContaining('must be one of fail, ignore'),
         throws: 'on purpose',
       });
-      const warnings = stderr.match(/\[ETCD_NODE_UNHIT_FAULT].*?Set the option/gs);
-      expect(warnings).toEqual([expect.stringMatching(NEAR)]);
-      expect(warnings[0]).toContain('"warns"');
       expect(stderr).toContain('default.pause() was never hit');
     },
     120_000,
@@ -203,16 +198,14 @@ describe('the fixture options unhitFaults and behaveAs', () => {
     await writeFile(path, `import { test as check } from 'etcd-node/node-test';${SOURCE}`);
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
     const args = ['--test-reporter=tap', path];
-    const { stdout, stderr } = await run('node', args, { env }).catch((error) => error);
+    const { stdout } = await run('node', args, { env }).catch((error) => error);
     expect(stdout.match(/(?<=^ok \d - ).*/gm)).toEqual([
-      'warns',
       'ignores',
       'hits',
       'is as etcd',
       'is itself',
     ]);
     expect(stdout).toMatch(NEAR);
-    expect(stderr).toContain('[ETCD_NODE_UNHIT_FAULT] Warning: in the test "warns"');
   });
 });
 
@@ -229,7 +222,7 @@ describe('clusterTest', () => {
       assert.deepEqual([cluster.names.length, await cluster.dump()], [2, {}]);
       await assert.rejects(earlier.leader(), /is closed/);
     });
-    check('misses a fault', { ...options, unhitFaults: 'fail' }, async ({ cluster, client }) => {
+    check('misses a fault', options, async ({ cluster, client }) => {
       cluster.fail({ method: 'txn' });
       await client.put('failing', '1');
       await cluster.crash('m3');

@@ -51,7 +51,7 @@ const SCENARIOS = `
   });
   it('in a cluster', async () => {
     timers.useFakeTimers();
-    const cluster = await api.startCluster(3, { time: 'manual' });
+    const cluster = await api.startCluster(3, { time: 'manual', skippedOutages: 'ignore' });
     await cluster.crash('m1');
     await cluster.leader();
     const lease = await (await cluster.link()).client.lease(60);

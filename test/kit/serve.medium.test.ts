@@ -65,8 +65,9 @@ describe('the run and serve commands', { timeout: 120_000 }, () => {
       expect(responses.map((line) => JSON.parse(line))).toMatchObject([
         { path: '/stores/2' },
         { path: '/faults/3', hits: 0 },
+        { path: '/faults/3', message: null },
         {},
-        { unhitFaults: [{ path: '/faults/3' }] },
+        { unhitFaults: [] },
       ]);
     },
   );
@@ -88,8 +89,8 @@ describe('the run and serve commands', { timeout: 120_000 }, () => {
   });
 
   it.each([
-    [['--behave-as', '3.7'], '3.7'],
-    [[], 'etcd-node'],
+    [['--behave-as', 'etcd-node'], 'etcd-node'],
+    [[], '3.7'],
   ])(
     'with the flags %j use behaveAs %s, which is the default for new stores',
     async (flags, expected) => {

@@ -1,4 +1,4 @@
-/** Manual time may skip a TTL, but it warns when it skips an outage under a client in real time. */
+/** Manual time may skip a TTL, but the test fails if it skips an outage under a client in real time. */
 
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
@@ -8,11 +8,12 @@ import { mustPost } from '../support/post.ts';
 import { spyOnWarnings } from '../support/warnings.ts';
 
 const CODE = 'ETCD_NODE_SKIPPED_OUTAGE';
-const OPTIONS = { behaveAs: '3.7', time: 'manual', keepLog: true } as const;
+// Many of these faults have no hit, so `close` would reject for them too.
+const OPTIONS = { time: 'manual', keepLog: true, unhitFaults: 'ignore' } as const;
 
 type Server = Objects['member' | 'cluster'];
 type Cluster = Objects['cluster'];
-/** The outage that the warning names after the operation and an advance, or null for no warning. */
+/** The outage that is reported after the operation and an advance, or null for none. */
 type Row<Target> = readonly [outage: string | null, operate: (target: Target) => unknown];
 type Rows<K extends 'member' | 'cluster' | 'link'> = Record<
   keyof (typeof OPERATIONS)[K],
@@ -25,6 +26,11 @@ async function followerOf(cluster: Pick<Cluster, 'leader' | 'names'>): Promise<s
     cluster.names.find((other) => other !== name),
     'a follower',
   );
+}
+
+function skipped(server: Pick<ClientLink, 'callLog'>): string[] {
+  const messages = server.callLog().unhitFaults.map(({ message }) => message);
+  return messages.filter((message) => message.startsWith('Manual time passed'));
 }
 
 /** Starts another library's client, which holds the key `leased`. */
@@ -55,6 +61,7 @@ const SHARED = {
   dump: [null, (server) => server.dump()],
   history: [null, (server) => server.history('leased')],
   diff: [null, (server) => server.diff(1)],
+  beginCleanup: [null, (server) => server.beginCleanup()],
   beginTest: [null, (server) => server.beginTest()],
   endTest: [null, (server) => server.endTest()],
   close: [null, (server) => server.close()],
@@ -66,7 +73,7 @@ const MEMBER: Rows<'member'> = {
   pause: ['etcd had no leader', (etcd) => etcd.pause()],
   stop: ['etcd had no leader', (etcd) => etcd.stop()],
   crash: ['etcd had no leader', (etcd) => etcd.crash()],
-  restart: [null, (etcd) => etcd.restart()],
+  restart: ['etcd had no leader', (etcd) => etcd.restart()],
   fork: [null, async (etcd) => (await etcd.fork()).close()],
   expiredLeases: [null, (etcd) => etcd.expiredLeases([1n])],
   checkResettable: [null, (etcd) => etcd.checkResettable()],
@@ -107,8 +114,7 @@ describe.each([
 ] as const)('an advance after an operation of a %s', (kind, table) => {
   const rows = Object.entries(table).map(([name, [outage, operate]]) => [name, outage, operate]);
 
-  it.each(rows)('%s: warns of %s', async (name, outage, operate) => {
-    const warnings = spyOnWarnings(CODE);
+  it.each(rows)('%s: reports %s', async (name, outage, operate) => {
     await using server = await (kind === 'cluster' ? startCluster(3, OPTIONS) : startEtcd(OPTIONS));
     const target = kind === 'link' ? await server.link() : server;
     await startService(target);
@@ -117,8 +123,8 @@ describe.each([
       await server.advance('200ms');
       await server.advance('2s');
     }
-    const warning = expect.stringMatching(` while \\S*${outage}\\..*time: 'real'`);
-    expect(warnings()).toEqual(outage === null ? [] : [warning]);
+    const message = expect.stringMatching(` while \\S*${outage}\\..*real time.*expireLeases`);
+    expect(skipped(server)).toEqual(outage === null ? [] : [message]);
   });
 });
 
@@ -134,29 +140,30 @@ describe('an election that leader() skips', () => {
     [1, 'a health check', {}, async (c) => (await fetch(`${c.clientUrls[0]}/health`)).text()],
     [1, 'a client beside those in manual time', manual, startService],
     [0, 'clients in manual time', manual, async (c) => c.client.lock('job', { ttl: 60 })],
+    [0, 'a probe', { skippedOutages: 'ignore' }, put],
     [0, 'no client', {}, () => undefined],
     [0, 'a client of a cluster in real time', { time: 'real' }, put],
-  ])('causes %i warnings with %s', async (count, _, options, startClient) => {
-    const warnings = spyOnWarnings(CODE);
+  ])('is reported %i times with %s', async (count, _, options, startClient) => {
     await using cluster = await startCluster(3, { ...OPTIONS, ...options });
     await startClient(cluster);
     await cluster.crash((await cluster.leader()).name);
     await cluster.leader();
-    expect(warnings()).toEqual(Array(count).fill(expect.stringContaining('had no leader')));
-    expect(cluster.callLog().text).not.toContain('manual time passed');
+    expect(skipped(cluster)).toEqual(Array(count).fill(expect.stringContaining('had no leader')));
   });
 
-  it('causes one warning between two resets', async () => {
-    const warnings = spyOnWarnings(CODE);
-    await using cluster = await startCluster(3, OPTIONS);
-    await put(cluster);
-    for (const count of [1, 2]) {
-      for (let election = 0; election < 2; election++) {
+  it('fails each test of a shared cluster in which it happens, and no other', async () => {
+    await using cluster = await startCluster(3, { time: 'manual' });
+    for (const elections of [2, 0, 1]) {
+      await put(cluster);
+      await cluster.advance('1m');
+      for (let election = 0; election < elections; election++) {
         using _ = cluster.isolate((await cluster.leader()).name);
         await cluster.leader();
       }
-      await cluster.reset();
-      expect(warnings()).toHaveLength(count);
+      const error = await cluster.reset().catch(String);
+      expect(error).toEqual(
+        elections === 0 ? undefined : expect.stringMatching(/^UnhitFaultError: Manual time .*$/),
+      );
     }
   });
 });
@@ -173,18 +180,16 @@ it('warns if a cluster lacks a leader while the test sleeps, but not if a store 
   expect(warnings()).toEqual([expect.stringMatching(`${cluster.clientUrls[0]}: .* stood still`)]);
 });
 
-it('warns of a link that was cut before its client could connect', async () => {
-  const warnings = spyOnWarnings(CODE);
+it('reports a link that was cut before its client could connect', async () => {
   await using etcd = await startEtcd(OPTIONS);
   const link = await etcd.link();
   link.cut();
   await expect(fetch(`${link.clientUrls[0]}/health`)).rejects.toThrow();
   await etcd.advance('1s');
-  expect(warnings()).toHaveLength(1);
+  expect(skipped(etcd)).toHaveLength(1);
 });
 
-it('gives no warning for faults that have ended, have no effect, or spare such clients', async () => {
-  const warnings = spyOnWarnings(CODE);
+it('reports no faults that have ended, have no effect, or spare such clients', async () => {
   await using cluster = await startCluster(3, OPTIONS);
   const service = await cluster.link();
   await startService(service);
@@ -209,5 +214,5 @@ it('gives no warning for faults that have ended, have no effect, or spare such c
   follows.fail();
 
   await cluster.advance('1m');
-  expect(warnings()).toEqual([]);
+  expect(skipped(cluster)).toEqual([]);
 });

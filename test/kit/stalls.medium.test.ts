@@ -2,10 +2,11 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { type ClientLink, type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import type { ClientLink, Etcd } from '../../src/index.ts';
 import { Stalls } from '../../src/kit/embed/group/stalls.ts';
 import { freePort } from '../support/ports.ts';
 import { gatewayPut } from '../support/post.ts';
+import { startCluster, startEtcd } from '../support/probed-kit.ts';
 import { spyOnWarnings } from '../support/warnings.ts';
 
 const MANUAL = { time: 'manual', memory: true } as const;

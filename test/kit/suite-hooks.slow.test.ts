@@ -9,7 +9,7 @@ const stores = [];
 let stops = 0;
 
 describe('a service', () => {
-  const kit = useEtcd({ behaveAs: '3.7', seed: { mode: 'fast' }, keepAlive: true });
+  const kit = useEtcd({ seed: { mode: 'fast' }, keepAlive: true });
   assert.throws(() => kit.etcd, /has no etcd now/);
   let service;
   beforeEach(() => {
@@ -48,15 +48,37 @@ describe('a cluster', () => {
     kit.cluster.fail();
   });
 });
-describe('a cleanup that heals first', () => {
+describe('a cleanup', () => {
   const kit = useEtcd();
+  let link;
+  let cleanups = 0;
   describe('in a nested hook', () => {
+    beforeEach(async () => {
+      link = await kit.etcd.link();
+      await link.client.get('state');
+    });
     afterEach(async () => {
-      kit.etcd.heal();
-      await kit.client.put('state', 'stopped');
+      await link.client.put('state', 'stopped');
+      cleanups++;
     });
     it('bad: fault for the cleanup', () => void kit.etcd.fail({ method: 'put' }));
+    it('bad: delay for the cleanup', () => void link.delay('1h'));
+    it('ok: leaves a black hole', async () => {
+      link.blackHole();
+      await assert.rejects(link.client.get('state', { timeoutMs: 500 }));
+    });
+    within(500, 'bad: hangs in a black hole', () => {
+      link.blackHole();
+      return link.client.get('state').then(() => new Promise(() => {}));
+    });
   });
+  describe('afterwards', () => {
+    it('ok: has met no fault', () => assert.equal(cleanups, 4));
+  });
+});
+describe('a restart', () => {
+  const kit = useEtcd({ downtime: '1h' });
+  within(1000, 'bad: times out', () => kit.etcd.restart());
 });
 describe('failing hooks', () => {
   useEtcd({ keepAlive: true });
@@ -134,9 +156,17 @@ for (const { runner, own, tags } of CASES) {
     it('prints the calls of each failed test once, and those of no other', () => {
       const reported = result.output.match(/(?<=^The test ")(?!bad: early|bad: concurrent)[^"]+/gm);
       expect(reported).toEqual(
-        ['saves', 'unhit', 'hangs', 'fault for the cleanup', 'set-up', 'teardown'].map(
-          (name) => `bad: ${name}`,
-        ),
+        [
+          'saves',
+          'unhit',
+          'hangs',
+          'fault for the cleanup',
+          'delay for the cleanup',
+          'hangs in a black hole',
+          'times out',
+          'set-up',
+          'teardown',
+        ].map((name) => `bad: ${name}`),
       );
       expect(result.output).toMatch(
         /range "a": OK.*\n(.*\n)?The test "bad: saves" failed: the write is lost/,
@@ -145,6 +175,9 @@ for (const { runner, own, tags } of CASES) {
 
     it('names the cause of a refusal', () => {
       expect(result.output).toContain('behavesAs');
+      expect(result.output).toMatch(
+        /ended during a restart.*\n(.*\n){0,3}The test "bad: times out"/,
+      );
       expect(result.output).not.toContain('needs Vitest');
       expect(result.output).toContain('beforeEach hooks that follow the call');
     });

@@ -56,12 +56,10 @@ describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
     else clusterKit(register, { size: 1, ...options });
     const [suite] = suites as [Suite];
     vi.spyOn(process.stderr, 'write').mockReturnValue(true);
-    const warnings = vi.spyOn(process, 'emitWarning').mockReturnValue().mock.calls;
     onTestFinished(() => void vi.restoreAllMocks());
     onTestFinished(() => suite.close());
     await suite.begin({ name, isRunning: () => true, failure: () => undefined });
-    const warned = () => warnings.filter((args) => JSON.stringify(args).includes('never hit'));
-    return { server: suite.server, check: () => suite.check(), warned };
+    return { server: suite.server, check: () => suite.check() };
   }
 
   it('fails by default, even if the fault was cleared, and faults before and after it were hit', async () => {
@@ -105,14 +103,10 @@ describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
     await expect(check()).rejects.toThrow(/cut.* was never hit/);
   });
 
-  it.each([
-    ['warn', 1],
-    ['ignore', 0],
-  ] as const)('passes with %s', async (unhitFaults, count) => {
-    const { server, check, warned } = await begin({ unhitFaults });
+  it('passes with ignore', async () => {
+    const { server, check } = await begin({ unhitFaults: 'ignore' });
     server.hold({ method: 'txn' });
-    await check();
-    expect(warned()).toHaveLength(count);
+    await expect(check()).resolves.toBeUndefined();
   });
 });
 
@@ -130,8 +124,10 @@ it('a fault with times fails exactly that many matching calls', async () => {
 
 it('of several faults that match a call, the oldest takes it', async () => {
   await using etcd = await startEtcd();
-  const holds = [etcd.hold({ method: 'put' }), etcd.hold({ method: 'put' })] as const;
-  for (const message of ['older', 'newer']) etcd.fail({ method: 'put', code: 'INTERNAL', message });
+  const holds = [etcd.hold({ method: 'put' }), etcd.hold({ method: 'put' }).optional()] as const;
+  for (const message of ['older', 'newer']) {
+    etcd.fail({ method: 'put', code: 'INTERNAL', message }).optional();
+  }
   const failed = etcd.client.put('a', '').catch(String);
   await Promise.any(holds.map((hold) => hold.reached()));
   expect(holds.map(({ hits }) => hits)).toEqual([1, 0]);
@@ -209,7 +205,7 @@ it("a link's pause stops its traffic, and hides the loss of a lease until it end
   const { signal } = await link.client.lease(600);
   const pause = link.pause();
   const put = gatewayPut(link, 'paused');
-  await link.expireLeases();
+  await link.expireLeases({ notifyHolder: true });
   // Without the pause, the first put would end before these later ones.
   for (let i = 0; i < 2; i++) await gatewayPut(etcd, 'later');
   expect([await etcd.dump(), signal.aborted]).toEqual([{ later: expect.any(String) }, false]);
@@ -234,7 +230,7 @@ it('notifyHolder tells the holder of every expired lease at once', async () => {
   expect([await nextTtl(), await nextTtl()]).toEqual([0, 0]);
 });
 
-it('unhitFaults lists every kind of fault, also after a reset, and only like faults replace each other', async () => {
+it('reset names every kind of fault without a hit, and only like faults replace each other', async () => {
   await using cluster = await startCluster(2, { time: 'manual' });
   const link = await cluster.link();
   // Nothing can hit these, because no event loop turn passes before the reset clears them.
@@ -252,13 +248,8 @@ it('unhitFaults lists every kind of fault, also after a reset, and only like fau
     link.silenceConnections(),
   ];
   expect(faults.filter(({ isActive }) => !isActive)).toEqual([]);
-  await cluster.reset();
-  expect(
-    cluster
-      .callLog()
-      .unhitFaults.map(({ text }) => text.split('(')[0])
-      .join(' '),
-  ).toBe(
+  const error = await cluster.reset().catch(String);
+  expect(error?.match(/(?<=The fault )[^(]+/g)?.join(' ')).toBe(
     'partition isolate isolate disturb disturb m2.disturbDisk m1.disturbDisk m2.pause ' +
       'link1.delay link1.blackHole link1.silenceConnections',
   );
@@ -532,7 +523,7 @@ it.each([
   'a fault with times %d hits %d of the requests that a client sends by itself',
   async (times, hits) => {
     await using etcd = await startEtcd();
-    const fault = etcd.fail({ method: 'range', times, code: 'INTERNAL' });
+    const fault = etcd.fail({ method: 'range', times, code: 'INTERNAL' }).optional();
     // The client marks its own requests with this internal option.
     await etcd.client.get('a', { isBackground: true } as never).catch(() => {});
     expect([etcd.calls({ isBackground: true }).length, fault.hits]).toEqual([1, hits]);
@@ -669,8 +660,8 @@ it.each([
 
 it('the control API reports every fault without a hit when a store closes, even at its limit of faults', async () => {
   await using control = await startControl({ faultsMax: 4 });
-  const { post, close } = controlCaller(control);
-  const [other, store] = [await post('/stores'), await post('/stores')];
+  const { post, get, send } = controlCaller(control);
+  const [other, store] = [await post('/stores', { unhitFaults: 'ignore' }), await post('/stores')];
   const fail = (at: { path: string }, key: string) =>
     post(`${at.path}/fail`, { method: 'put', key, times: 2 });
   await fail(other, 'elsewhere');
@@ -682,8 +673,10 @@ it('the control API reports every fault without a hit when a store closes, even 
     await fail(store, key);
     for (let left = key === 'spent' ? 2 : 1; left > 0; left--) await gatewayPut(store, key);
   }
-  const { unhitFaults } = await close(store.path);
+  const { unhitFaults } = await get(store.path);
   expect(unhitFaults.map(({ path }) => path)).toEqual([cleared.path, ofLink.path, hold.path]);
+  const { status, body } = await send('DELETE', store.path);
+  expect([status, body.error.match(/was never hit/g)?.length]).toEqual([422, 3]);
 });
 
 it.each<[string, object]>([
@@ -693,15 +686,13 @@ it.each<[string, object]>([
   ['disturb', { from: 'm1', to: 'm1', delay: '1s' }],
   ['disturb', { from: 'm1', to: 'm2', loss: 0 }],
   ['partition', { groups: [['m1'], ['m1', 'm2']] }],
-  ['heal', {}],
 ])('the control API refuses %s with %j, which would have no effect', (name, body) => {
   const cluster = { names: ['m1', 'm2'], member() {} };
-  const cleared = () => [{ isActive: false } as never];
-  expect(() => checkEffect(name, cluster, body, cleared)).toThrow(/ needs |nothing to/);
+  expect(() => checkEffect(name, cluster, body)).toThrow(' needs ');
 });
 
 it('run and serve give their flags to the cluster, and to the stores of the control API', async () => {
-  const words = ['--control', '--behave-as=3.7', '--order-seed=0', '--max-txn-ops=1'];
+  const words = ['--control', '--order-seed=0', '--max-txn-ops=1'];
   const answers: unknown[] = [];
   await withArguments(words, syntaxOf('run', ''), (given) =>
     withCluster(
@@ -838,7 +829,11 @@ it("a link's delays add up, and hold the traffic in each direction", async () =>
 });
 
 it("a cluster passes on every part of a fault, and reads a key's whole history", async () => {
-  await using cluster = await startCluster(2, { time: 'manual', seed: { a: '1' } });
+  await using cluster = await startCluster(2, {
+    time: 'manual',
+    seed: { a: '1' },
+    unhitFaults: 'ignore',
+  });
   await cluster.client.put('ab', '');
   await cluster.client.delete('a');
   await cluster.client.put('a', '2');
@@ -870,19 +865,25 @@ describe('with a fault that was never hit', () => {
   };
   const starter = () =>
     vi.fn(async (_options: object) => ({
-      etcd: { close() {} },
+      close() {},
+      endBody() {},
       logs: () => '',
       checkFaults: unhit,
     }));
-  const suite = { begin() {}, check: async () => unhit(), close: async () => {} } as never;
+  const suite = {
+    begin() {},
+    endBody() {},
+    check: async () => unhit(),
+    close: async () => {},
+  } as never;
 
   it("Vitest's test fails, and gets the options of its file, its suite and itself", async () => {
     // Like Vitest, this merges the metadata of a suite and its test.
     const meta = {};
     const declare = (_name: string, options: { meta: object }) => Object.assign(meta, options.meta);
     const base = { override() {}, extend: () => Object.assign(declare, { describe: declare }) };
-    const test = vitestTest<object, FixtureOptions>(base as never, vi.fn(), {}, vi.fn());
-    test.describe('suite', { behaveAs: '3.7', unhitFaults: 'warn' } as never, () => {});
+    const test = vitestTest<object, FixtureOptions>(base as never, {}, vi.fn());
+    test.describe('suite', { behaveAs: '3.7', unhitFaults: 'ignore' } as never, () => {});
     test('test', { unhitFaults: 'fail' }, () => {});
     const start = starter();
     const context = { onTestFailed() {}, task: { meta, result: { state: 'pass' } } };
@@ -919,11 +920,12 @@ describe('with a fault that was never hit', () => {
   it('the last hook of useEtcd for node:test fails, in the second test too', async () => {
     nodeHooks(suite);
     for (const name of ['first', 'second']) {
-      const context = { name, signal: { aborted: false }, after: vi.fn() };
+      const ending = new AbortController();
+      const context = { name, signal: ending.signal, after: vi.fn() };
       for (const hook of [native.beforeEach, native.afterEach])
         await hook.mock.lastCall?.[0](context);
       await expect(context.after.mock.lastCall?.[0]()).rejects.toThrow('never hit');
-      context.signal.aborted = true;
+      ending.abort();
     }
   });
 
@@ -932,7 +934,9 @@ describe('with a fault that was never hit', () => {
     onTestFinished(() => void vi.restoreAllMocks());
     const start = starter();
     const test = nodeTest<unknown, FixtureOptions>(start as never);
-    const context = { signal: new AbortController().signal, after() {} };
+    const ending = new AbortController();
+    onTestFinished(() => ending.abort());
+    const context = { signal: ending.signal, after() {} };
     const done: string[] = [];
     for (const name of ['first', 'second']) {
       test.beforeEach(() => done.push(name));

@@ -21,6 +21,7 @@ const KIT = [
   'kit/embed/cluster.ts',
   'kit/embed/options.ts',
   'kit/embed/ignored-options.ts',
+  'kit/embed/unhit-fault-error.ts',
 ];
 /** Classes that can change the replicated state. Layers above the replica get a read-only view. */
 const STATE = ['StateMachine', 'KvStore', 'Lessor', 'AuthStore', 'WatchHub', 'Members', 'Alarms'];
@@ -263,5 +264,7 @@ it("the server's tests start the kit through test/support/kit.ts, which pins the
     .filter((path) => /^test\/.*\.ts$|\.test\.ts$/.test(path))
     .filter((path) => direct.test(readFileSync(join(root, path), 'utf8')));
   expect(importers).toContain('test/kit/options.test.ts');
-  expect(importers.filter((path) => !/^(src|test)\/kit\//.test(path))).toEqual([]);
+  expect(
+    importers.filter((path) => !/^(src\/kit|test\/kit|test\/package\/projects)\//.test(path)),
+  ).toEqual([]);
 });

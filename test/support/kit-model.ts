@@ -8,6 +8,7 @@ import { expect } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import type * as api from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
+import { PROBED } from './probed-kit.ts';
 
 // `startEtcdInThread` loads its worker from `dist`, so this uses the built package.
 const built: typeof api = createRequire(import.meta.url)('../../dist/index.js');
@@ -52,6 +53,7 @@ export async function runKitModel(
   const run = new Run(combination, seed);
   const initial: Contents = new Map(run.pick([[], [['a', '\xff']] as const]));
   const options: api.ThreadOptions = {
+    ...PROBED,
     ...{ tls, auth, heartbeatInterval: 50, electionTimeout: 500 },
     seed: Object.fromEntries([...initial].map(([key, value]) => [key, bytes(value)])),
     ...{ memory: {}, 'manual time': { time: 'manual' as const }, disk: { dataDir } }[storage],
@@ -124,7 +126,7 @@ class Run {
     const { tls, auth, storage } = this.#combination;
     const seed = await this.#member(store).dump();
     const time = storage === 'manual time' ? 'manual' : 'real';
-    await this.#adopt(await built.startEtcd({ seed, tls, auth, time }), store);
+    await this.#adopt(await built.startEtcd({ ...PROBED, seed, tls, auth, time }), store);
   }
 
   /** Resets a store that has an open watch, a lease and pending faults. None may survive. */

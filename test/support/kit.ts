@@ -2,7 +2,8 @@
 // kit's default imitates etcd 3.7. `test/project/architecture.test.ts` checks that they use this file.
 import * as kit from '../../src/index.ts';
 
-const SHIPPED = { behaveAs: 'etcd-node' } as const;
+// These tests inspect the members themselves, so a fault needs no client to have tested something.
+const SHIPPED = { behaveAs: 'etcd-node', unhitFaults: 'ignore' } as const;
 
 export const startEtcd: typeof kit.startEtcd = (options) =>
   kit.startEtcd({ ...SHIPPED, ...options });

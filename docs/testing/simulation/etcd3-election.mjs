@@ -21,7 +21,6 @@ async function candidate({ name, clock, signal, state, log, fail }) {
 }
 
 await simulate({
-  behaveAs: '3.7',
   etcd3,
   duration: '1m',
   faults: ['worker-partition'],

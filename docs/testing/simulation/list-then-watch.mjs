@@ -26,7 +26,6 @@ async function router({ client, clock, state: routes }) {
 }
 
 await simulate({
-  behaveAs: '3.7',
   seeds: 200,
   duration: '15s',
   setup: () => ({}),

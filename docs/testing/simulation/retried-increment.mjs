@@ -26,7 +26,6 @@ async function shop({ client, clock, name }) {
 }
 
 await simulate({
-  behaveAs: '3.7',
   seeds: 200,
   setup: ({ client }) => client.put('orders', '0'),
   workers: [shop, shop],

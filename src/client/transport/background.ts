@@ -7,6 +7,8 @@
 export const BACKGROUND_HEADER = 'etcd-node-background';
 /** Marks a stream that carries only one request and its response. */
 export const SINGLE_REQUEST_HEADER = 'etcd-node-single-request';
+/** Identifies all attempts of one call, and all watch streams, of one of the kit's own clients. */
+export const CALL_ID_HEADER = 'etcd-node-call-id';
 
 /**
  * The prefix that marks one request as a background request: protobuf field 2047, which servers

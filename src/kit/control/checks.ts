@@ -3,7 +3,6 @@
  * over HTTP a test would see only status 200 and miss its mistake.
  */
 
-import type { Fault } from '../../base/fault.ts';
 import { ValueError } from '../../base/value-error.ts';
 import { millisecondsOf } from '../../config/durations.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
@@ -32,16 +31,8 @@ const ADVANCE_HOURS_MAX = 48;
 /** The longest `timeout` of a wait. It must be below the five-minute limit of an HTTP request. */
 const WAIT_MINUTES_MAX = 4;
 
-/**
- * Throws if the operation would change nothing, such as a delay of 0, or exceeds a limit. `faults`
- * returns the faults that a `heal` or `clear` operation would remove.
- */
-export function checkEffect(
-  name: string,
-  object: object,
-  body: Body,
-  faults: () => readonly Fault[],
-): void {
+/** Throws if the operation would change nothing, such as a delay of 0, or exceeds a limit. */
+export function checkEffect(name: string, object: object, body: Body): void {
   const { duration = 0, delay = 0, loss = 0, groups = [] } = body;
   const cluster = object as EtcdCluster;
   const need = (isMet: boolean, what: string): void => {
@@ -87,10 +78,5 @@ export function checkEffect(
         millisecondsOf(body.timeout ?? 0, 'timeout') <= WAIT_MINUTES_MAX * 60_000,
         `a timeout of at most ${WAIT_MINUTES_MAX}m`,
       );
-    case 'heal':
-    case 'release':
-    case 'clear':
-      if (faults().some(({ isActive }) => isActive)) return;
-      throw new ControlError(409, `nothing to ${name}: no fault is active`);
   }
 }

@@ -8,6 +8,7 @@ export const STATUSES = {
   405: 'The path does not take this method',
   409: 'The operation failed, or would have no effect in the current state',
   413: 'The body is too large',
+  422: 'The store or cluster is closed or reset, but a fault has tested nothing, so the test must fail',
   429: 'A limit is reached',
   500: 'A bug in the server',
   504: 'The operation has not finished in time, and is still running',

@@ -1,6 +1,7 @@
 import { afterAll, expect, it } from 'vitest';
 import { controlCaller, type Described } from '../../../test/support/control.ts';
 import { post as gateway, gatewayPut } from '../../../test/support/post.ts';
+import { PROBED } from '../../../test/support/probed-kit.ts';
 import { must } from '../../base/assert.ts';
 import { OPERATIONS } from '../embed/remote/operations.ts';
 import type { Schema } from '../embed/remote/schemas.ts';
@@ -17,7 +18,7 @@ interface Documented {
   readonly responses: { readonly 200: Content };
 }
 
-const control = await startControl({ defaults: { time: 'manual' } });
+const control = await startControl({ defaults: { ...PROBED, time: 'manual' } });
 afterAll(() => control[Symbol.asyncDispose]());
 const { get, post, send } = controlCaller(control);
 
@@ -59,7 +60,6 @@ it('the control API serves every documented route, with the documented request a
     call('POST', `${path}/${name}`, body);
 
   await call('GET', '/openapi.json');
-  await call('GET', '/defaults');
   await call('POST', '/takeWarnings');
   const store = await call('POST', '/stores', { seed: { a: '1' }, tls: true, auth: true });
   const cluster = await call('POST', '/clusters', { size: 2 });
@@ -78,6 +78,7 @@ it('the control API serves every documented route, with the documented request a
     const put = gatewayPut(each, 'a');
     await on(hold, 'reached', { timeout: '1m' });
     await call('GET', hold.path);
+    await on(hold, 'optional');
     await on(hold, each === plain ? 'clear' : 'release');
     await put;
     for (const name of ['waitForCall', 'calls', 'callLog']) await on(each, name);
@@ -107,12 +108,14 @@ it('the control API serves every documented route, with the documented request a
   await on(cluster, 'isolate', { name: 'm1', clients: true });
   const fault = await on(cluster, 'disturb', { from: 'm1', to: 'm2', loss: 0.5 });
   await on(fault, 'clear');
+  await on(fault, 'optional');
   const link = await on(cluster, 'link');
   await on(link, 'delay', { duration: 5 });
   for (const name of ['cut', 'blackHole', 'silenceConnections', 'heal']) await on(link, name);
   for (const { path } of [store, cluster, member, link, fault]) await call('GET', path);
   for (const each of [store, cluster]) {
-    for (const name of ['heal', 'reset', 'serverLog', 'beginTest', 'endTest']) await on(each, name);
+    for (const name of ['heal', 'beginCleanup', 'reset', 'serverLog', 'beginTest', 'endTest'])
+      await on(each, name);
     await on(each, 'advance', { duration: '1s' });
     await on(each, 'rewind', await on(each, 'checkpoint'));
   }

@@ -3,7 +3,7 @@ import { ProcessState } from './process-routes.ts';
 
 it("the control API returns the test kit's first 100 warnings once, and stops collecting on disposal", () => {
   using on = vi.spyOn(process, 'on');
-  const state = new ProcessState({});
+  const state = new ProcessState();
   // Emitting them would print them.
   const listener = on.mock.calls.find(([event]) => event === 'warning')?.[1];
   const warnings = Array.from({ length: 101 }, (_, i) => ({
@@ -18,7 +18,7 @@ it("the control API returns the test kit's first 100 warnings once, and stops co
 });
 
 it('hints are returned apart from the warnings, for which a released plugin can fail a test', () => {
-  using state = new ProcessState({});
+  using state = new ProcessState();
   const hints = ['SKIPPED_OUTAGE', 'BUSY_CLIENT'].map((name) => ({
     code: `ETCD_NODE_${name}`,
     message: name,

@@ -1,6 +1,5 @@
 /** The routes that concern the server's process, and no store or cluster. */
 
-import type { ClusterOptions } from '../embed/cluster.ts';
 import { about, allOf, fields, type Schema, TEXT } from '../embed/remote/schemas.ts';
 import { HINTS } from '../embed/warnings.ts';
 
@@ -13,13 +12,11 @@ interface Warning {
 }
 
 export class ProcessState implements Disposable {
-  readonly #defaults: ClusterOptions;
   readonly #warnings: Warning[] = [];
   /** Hints have their own list, because released pytest plugins can fail a test for any warning. */
   readonly #hints: Warning[] = [];
 
-  constructor(defaults: ClusterOptions) {
-    this.#defaults = defaults;
+  constructor() {
     process.on('warning', this.#keep);
   }
 
@@ -28,10 +25,6 @@ export class ProcessState implements Disposable {
     const list = HINTS.some((hint) => hint === code) ? this.#hints : this.#warnings;
     if (list.length < WARNINGS_MAX) list.push({ code, message });
   };
-
-  defaults(): object {
-    return { time: this.#defaults.time ?? null };
-  }
 
   takeWarnings(): object {
     const hints = this.#hints.splice(0);
@@ -44,25 +37,17 @@ export class ProcessState implements Disposable {
 }
 
 interface ProcessRoute {
-  readonly method: 'GET' | 'POST';
+  readonly method: 'POST';
   /** The name of the `ProcessState` method to call, which is also the route's path. */
-  readonly name: 'defaults' | 'takeWarnings';
+  readonly name: 'takeWarnings';
   readonly summary: string;
   readonly response: Schema;
 }
 
-const WARNING = allOf({ code: about(TEXT, 'such as ETCD_NODE_SPARED_CALL'), message: TEXT });
+const WARNING = allOf({ code: about(TEXT, 'such as ETCD_NODE_STALLED'), message: TEXT });
 const WARNINGS: Schema = { type: 'array', items: WARNING };
 
 export const PROCESS_ROUTES: readonly ProcessRoute[] = [
-  {
-    method: 'GET',
-    name: 'defaults',
-    summary: "Return the flags of `run` or `serve` that take precedence over a fixture's defaults",
-    response: allOf({
-      time: { type: ['string', 'null'], description: 'the value of --time, if it was given' },
-    }),
-  },
   {
     method: 'POST',
     name: 'takeWarnings',

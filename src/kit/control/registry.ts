@@ -4,9 +4,11 @@
 
 import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
+import { ScopedCalls } from '../embed/calls/controls.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
 import type { Etcd } from '../embed/member.ts';
 import { execute, type Objects } from '../embed/remote/operations.ts';
+import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
 import { checkEffect } from './checks.ts';
 import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
@@ -63,7 +65,7 @@ export class Registry {
     if (resource === null) return this.#start(result, () => execute('kit', this.#kit, name, args));
     const entry = this.#find(resource, id, member);
     if (name === 'get') return describe(entry);
-    checkEffect(name, entry.object, body, () => faultsUnder(entry).map(faultOf));
+    checkEffect(name, entry.object, body);
     const run = () => execute(RESOURCES[resource].kind, entry.object, name, args);
     if (name === 'close') return this.#close(entry, run);
     const { returns, toJson = (value) => value } = operation;
@@ -79,11 +81,18 @@ export class Registry {
     return result === 'member' ? describe(memberOf(entry, await run())) : this.#start(result, run);
   }
 
+  /** Closes all that is still open, and then throws if one of its faults has tested nothing. */
   async close(): Promise<void> {
     this.#isClosed = true;
     const owners = new Set([...this.#entries.values()].map(({ owner }) => owner));
     this.#entries.clear();
-    await Promise.all([...owners].map(({ etcd }) => etcd.close()));
+    const messages: string[] = [];
+    const keep = (error: unknown): void => {
+      if (!(error instanceof UnhitFaultError)) throw error;
+      messages.push(error.message);
+    };
+    await Promise.all([...owners].map(({ etcd }) => etcd.close().catch(keep)));
+    if (messages.length > 0) throw new UnhitFaultError(messages.join('\n'));
   }
 
   #find(resource: Resource, id: string, member?: string): Entry {
@@ -192,12 +201,20 @@ function isSpent(entry: Entry): boolean {
   );
 }
 
-/** Returns the faults of a link, store or cluster, or `entry` itself if it is a fault. */
-function faultsUnder(entry: Entry): Entry[] {
-  if (countedAs(entry.resource) === 'fault') return [entry];
-  const prefix = entry.resource === 'link' ? `${entry.path}/` : '';
-  return [...entry.owner.owned].filter(
-    ({ resource, cause }) => countedAs(resource) === 'fault' && cause.startsWith(prefix),
+/** Describes the faults of a store or cluster that have tested nothing. A crash has no entry. */
+function unhitFaultsOf({ owner, path }: Entry): Record<string, unknown>[] {
+  const unhit = ScopedCalls.unhitFaultsOf(owner.etcd);
+  const entries = new Map([...owner.owned].map((entry) => [entry.object, entry]));
+  return unhit.faults.map((object) =>
+    describe(
+      entries.get(object) ?? {
+        resource: 'fault',
+        path,
+        object,
+        owner,
+        cause: unhit.describe(object)?.text ?? '',
+      },
+    ),
   );
 }
 
@@ -207,8 +224,9 @@ function describe(entry: Entry): Record<string, unknown> {
   const { tls, username = null, password = null } = owner.etcd.connectOptions;
   const { caFile } = owner.etcd;
   const ca = typeof tls === 'object' ? (tls.ca ?? null) : null;
-  const unhit = object === owner.etcd ? faultsUnder(entry).filter((e) => !faultOf(e).hits) : [];
-  const known = { path, cause, ca, caFile, username, password, unhitFaults: unhit.map(describe) };
+  const unhitFaults = object === owner.etcd ? unhitFaultsOf(entry) : [];
+  const message = ScopedCalls.unhitFaultsOf(owner.etcd).describe(faultOf(entry))?.message ?? null;
+  const known = { path, cause, ca, caFile, username, password, unhitFaults, message };
   const names = must(DESCRIPTIONS[resource].required, 'a description has fields');
   return Object.fromEntries(
     names.map((name) => [name, Reflect.get(name in known ? known : object, name)]),

@@ -42,6 +42,7 @@ const CLUSTER_WIDE = [
   'crash',
   'restart',
   'close',
+  'beginCleanup',
   'beginTest',
   'endTest',
 ];
@@ -53,6 +54,7 @@ const FAULT = allOf({
   cause: { type: 'string', description: 'the request that injected it' },
   hits: { ...COUNT, description: 'calls, messages or writes affected; 0 means nothing was tested' },
   isActive: about(BOOLEAN, 'false once it has been cleared or used up'),
+  message: optional('why it has tested nothing so far; null if it has, or if it is optional'),
 });
 const ENDPOINT = {
   path: about(TEXT, 'its path in this API'),
@@ -62,10 +64,13 @@ const ENDPOINT = {
   username: optional('the user to log in as, if auth is set'),
   password: optional('the password of that user'),
 };
-const unhitFaults = about({ type: 'array', items: FAULT }, 'the faults and holds without a hit');
+const unhitFaults = about(
+  { type: 'array', items: FAULT },
+  'the faults that have tested nothing; a crash, stop, restart or skipped outage has the path of its store or cluster',
+);
 const orderSeed: Schema = {
   type: ['integer', 'null'],
-  description: 'the seed in use, to print if a test fails; null without behaveAs 3.7',
+  description: 'the seed in use, to print if a test fails; null with behaveAs etcd-node',
 };
 
 /** The response schema of each resource. */
@@ -155,8 +160,8 @@ export function argumentsOf({ operation }: Route, body: Record<string, unknown>)
     properties === undefined
       ? body[key]
       : Object.fromEntries(
-          Object.entries(properties)
-            .map(([name, schema]) => [name, body[name] ?? schema.default])
+          Object.keys(properties)
+            .map((name) => [name, body[name]])
             .filter(([, value]) => value !== undefined),
         ),
   );

@@ -1,11 +1,12 @@
 import { afterAll, describe, expect, it } from 'vitest';
 import { controlCaller } from '../../../test/support/control.ts';
 import { post as gateway, gatewayPut } from '../../../test/support/post.ts';
+import { PROBED } from '../../../test/support/probed-kit.ts';
 import { connect } from '../../client/client.ts';
 import { type ControlOptions, startControl } from './server.ts';
 
 async function open(options: ControlOptions = {}) {
-  const control = await startControl({ defaults: { time: 'manual' }, ...options });
+  const control = await startControl({ defaults: { ...PROBED, time: 'manual' }, ...options });
   return { ...control, ...controlCaller(control) };
 }
 
@@ -105,14 +106,11 @@ describe('stores created through the control API', () => {
     expect(await advance).toEqual(refusal(404, 'is closed'));
   });
 
-  it("list a link's URLs as their client URLs, unless isAdvertised is false", async () => {
+  it("list a link's URLs as their client URLs", async () => {
     const store = await post('/stores');
-    for (const body of [{}, { isAdvertised: false }]) {
-      const link = await post(`${store.path}/link`, body);
-      const clientURLs = ('isAdvertised' in body ? store : link).clientUrls;
-      const list = await gateway(link, 'cluster/member/list', {});
-      expect(await list.json()).toMatchObject({ members: [{ clientURLs }] });
-    }
+    const link = await post(`${store.path}/link`);
+    const list = await gateway(link, 'cluster/member/list', {});
+    expect(await list.json()).toMatchObject({ members: [{ clientURLs: link.clientUrls }] });
   });
 
   it('are closed when the control API closes', async () => {
@@ -163,7 +161,7 @@ it('the control API can crash, partition and restart the members of a cluster', 
 });
 
 describe('faults injected through the control API', () => {
-  it('stay in unhitFaults until a call triggers them, even if they are cleared or the store is reset', async () => {
+  it('stay in unhitFaults until a call triggers them, even if they are cleared', async () => {
     const store = await post('/stores');
     const hit = await post(`${store.path}/fail`, { method: 'put' });
     const missed = await post(`${store.path}/fail`, { method: 'txn' });
@@ -171,9 +169,9 @@ describe('faults injected through the control API', () => {
     await gatewayPut(store, 'a');
     expect(await get(hit.path)).toMatchObject({ hits: 1, isActive: false });
     await post(`${missed.path}/clear`);
-    await post(`${store.path}/reset`);
     const cause = `${store.path}/fail {"method":"txn"}`;
-    const unhit = { path: missed.path, cause, hits: 0, isActive: false };
+    const message = expect.stringContaining('was never hit');
+    const unhit = { path: missed.path, cause, hits: 0, isActive: false, message };
     expect((await close(store.path)).unhitFaults).toEqual([unhit]);
   });
 
@@ -195,7 +193,9 @@ describe('faults injected through the control API', () => {
     await gatewayPut(store, 'a');
     const next = await own.post(`${store.path}/fail`);
     expect((await own.send('GET', hit.path)).status).toBe(404);
-    expect((await own.get(store.path)).unhitFaults).toEqual([missed, next]);
+    expect((await own.get(store.path)).unhitFaults).toMatchObject(
+      [missed, next].map(({ path }) => ({ path })),
+    );
   });
 });
 
@@ -261,15 +261,18 @@ describe('the control API refuses', async () => {
     [`${cluster}/disturbDisk`, { name: 'm1' }, 400, 'a delay or an error'],
     [`${stopped}/stop`, {}, 400, 'is stopped: restart it first'],
     [`${stopped}/crash`, {}, 400, 'is stopped: restart it first'],
-    [`${store}/heal`, {}, 409, 'no fault is active'],
-    [`${link}/heal`, {}, 409, 'no fault is active'],
-    [`${cleared}/clear`, {}, 409, 'no fault is active'],
   ])(
     'a request to %s with the body %j, which would have no effect',
     async (path, body, status, text) => {
       expect(await send('POST', path, body)).toEqual(refusal(status, text));
     },
   );
+
+  it('no heal or clear, even if no fault is active', async () => {
+    for (const path of [`${store}/heal`, `${link}/heal`, `${cleared}/clear`]) {
+      expect((await send('POST', path)).status).toBe(200);
+    }
+  });
 
   it('a body that is too large', async () => {
     const message = 'x'.repeat(1_000_000);

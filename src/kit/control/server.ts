@@ -9,6 +9,7 @@ import { ValueError } from '../../base/value-error.ts';
 import { after, systemClock } from '../../platform/clock.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
 import { startEtcd } from '../embed/member.ts';
+import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
 import { ControlError } from './errors.ts';
 import { OPENAPI_PATH, openApi } from './openapi.ts';
 import { PROCESS_ROUTES, ProcessState } from './process-routes.ts';
@@ -64,7 +65,7 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
   });
   server.maxConnections = CONNECTIONS_MAX;
   await once(server.listen(port, host), 'listening');
-  const state = new ProcessState(defaults);
+  const state = new ProcessState();
   // A failed accept is ignored, because it affects only one connection.
   server.on('error', () => undefined);
   return {
@@ -143,6 +144,7 @@ function refuse(response: ServerResponse, error: unknown): void {
 function statusOf(error: unknown): ControlError['status'] {
   if (error instanceof ControlError) return error.status;
   if (error instanceof ValueError) return 400;
+  if (error instanceof UnhitFaultError) return 422;
   return [AssertionError, TypeError, RangeError].some((bug) => error instanceof bug) ? 500 : 409;
 }
 

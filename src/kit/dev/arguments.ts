@@ -165,7 +165,7 @@ export const KIT_FLAGS: Syntax<KitFlags>['ownFlags'] = {
   seed: anyText('initial keys, from a .json, .yaml or .db file'),
   'behave-as': oneOf(
     BEHAVIORS,
-    "3.7 for the errors and waits of etcd 3.7, or etcd-node for this server's own",
+    "3.7 (default) for the errors and waits of etcd 3.7, or etcd-node for this server's own",
   ),
   'order-seed': wholeNumber(
     0,

@@ -29,7 +29,8 @@ export function run(words: readonly string[]): Promise<number> {
       const code = await Promise.race([runChild(program, args, env, orphaned), stopped]);
       // Print the order seed only if the program used this cluster. Stores that it started through
       // the control API have their own seeds.
-      const wasUsed = !given.own.control || cluster.calls().length > 0;
+      const { dropped, entries } = cluster.callLog();
+      const wasUsed = dropped > 0 || entries.some(({ type }) => type === 'call');
       if (code !== 0 && wasUsed) stdio.err(orderSeedLine(cluster.orderSeed));
       return code;
     });

@@ -5,6 +5,8 @@ import { parsePortRange } from '../../config/port-range.ts';
 import { stdio } from '../../platform/stdio.ts';
 import { STORES_MAX } from '../control/registry.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
+import { VERDICTS } from '../embed/options.ts';
+import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
 import {
   type Arguments,
   anyText,
@@ -22,6 +24,9 @@ import { ENV, OMIT_ENV, type Variables, variablesOf } from './variables.ts';
 interface ClusterFlags
   extends KitFlags,
     Required<Pick<ClusterOptions, 'tls' | 'auth' | 'time' | 'host' | 'ports'>> {
+  readonly downtime: string;
+  readonly 'unhit-faults': (typeof VERDICTS)[number];
+  readonly 'skipped-outages': (typeof VERDICTS)[number];
   readonly 'advertise-host': string;
   readonly 'control-token': string;
   readonly members: number;
@@ -83,6 +88,12 @@ export function syntaxOf(use: string, long: string): Syntax<ClusterFlags> {
           'sets ETCD_CONTROL_URL, ETCD_CONTROL_TOKEN and ETCD_CONTROL_CLUSTER',
       ),
       time: oneOf(['real', 'manual'], 'real, or manual to pass only through the control API'),
+      downtime: anyText('how long a restart keeps a member away (default as long as etcd takes)'),
+      'unhit-faults': oneOf(VERDICTS, 'fail (default) if a fault has tested nothing, or ignore'),
+      'skipped-outages': oneOf(
+        VERDICTS,
+        'fail (default) if an outage passes in manual time beside a client, or ignore',
+      ),
       'control-port': wholeNumber(
         0,
         65_535,
@@ -113,7 +124,10 @@ export function syntaxOf(use: string, long: string): Syntax<ClusterFlags> {
   };
 }
 
-/** Starts a temporary cluster, runs `use` with its environment variables, and then closes it. */
+/**
+ * Starts a temporary cluster, runs `use` with its environment variables, and then closes it. If `use`
+ * returns 0, it throws for the faults of the stores left open that have tested nothing.
+ */
 export async function withCluster(
   { own, options }: Arguments<ClusterFlags>,
   positionals: readonly string[],
@@ -143,11 +157,17 @@ export async function withCluster(
     keepAlive: true,
     ...(control ? { onFatal, keepLog: true } : {}),
   };
-  await using cluster = await startAt(clientPort, members, defaults);
-  const server = control ? await import('../control/server.ts') : null;
-  await using api = await server?.startControl({ defaults, port, token, storesMax });
-  const reached = api ? { url: api.url, token: api.token, path: api.adopt(cluster) } : null;
-  return await use(variablesOf(cluster, reached, { env, omitted }), cluster);
+  let code = 0;
+  try {
+    await using cluster = await startAt(clientPort, members, defaults);
+    const server = control ? await import('../control/server.ts') : null;
+    await using api = await server?.startControl({ defaults, port, token, storesMax });
+    const reached = api ? { url: api.url, token: api.token, path: api.adopt(cluster) } : null;
+    code = await use(variablesOf(cluster, reached, { env, omitted }), cluster);
+  } catch (error) {
+    if (code === 0 || !(error instanceof UnhitFaultError)) throw error;
+  }
+  return code;
 }
 
 /** Starts the cluster with its first member on `port`, or on any free port if that is 0. */

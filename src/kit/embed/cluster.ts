@@ -31,9 +31,9 @@ import type { KeyScope } from './state/key-scope.ts';
 import { withLocalClient } from './state/local-client.ts';
 
 /**
- * Options for every member; the cluster chooses names and URLs. In memory and in real time,
- * `heartbeatInterval` defaults to 20 and `electionTimeout` to 200, a fifth of etcd's. With
- * `behaveAs: '3.7'` they default to etcd's, which also gives etcd's request timeout of 7 s.
+ * Options for every member; the cluster chooses names and URLs. `heartbeatInterval` and
+ * `electionTimeout` default to etcd's. With `behaveAs: 'etcd-node'`, in memory and in real time,
+ * they default to 20 and 200, a fifth of that.
  */
 export type ClusterOptions = Omit<
   EtcdOptions,
@@ -63,8 +63,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   /** The path of the CA certificate that `tls: true` generated, for `--cacert`; otherwise null. */
   readonly caFile: string | null;
   /**
-   * The seed with which `behaveAs: '3.7'` varies the order of calls and events, or null without
-   * that option. Pass it as the option `orderSeed` to repeat the same choices.
+   * The seed that varies the order of calls and events, or null with `behaveAs: 'etcd-node'`. Pass
+   * it as the option `orderSeed` to repeat the same choices.
    */
   readonly orderSeed: number | null;
   /**
@@ -104,7 +104,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   crash(name: string): Promise<void>;
   /**
    * Starts a member again with its ports and data, stopping it first if it runs. Without a quorum
-   * this resolves at once, and the member serves clients when there is one.
+   * this resolves at once, and the member serves clients when there is one. The member first stays
+   * away for as long as etcd would: see the option `downtime`.
    */
   restart(name: string): Promise<Etcd>;
   /**
@@ -182,7 +183,11 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * @throws `ValueError` without the option `keepLog`.
    */
   serverLog(): ServerLog;
-  /** Stops all members, and closes `client` and all links. Data is kept only in a `dataDir`. */
+  /**
+   * Stops all members, and closes `client` and all links. Data is kept only in a `dataDir`.
+   *
+   * @throws `UnhitFaultError` afterwards, if a fault has tested nothing.
+   */
   close(): Promise<void>;
 }
 
@@ -207,7 +212,7 @@ const FAST = { heartbeatInterval: 20, electionTimeout: 200 } as const;
  * ```ts
  * import { startCluster } from 'etcd-node';
  *
- * await using cluster = await startCluster(3, { behaveAs: '3.7' });
+ * await using cluster = await startCluster(3);
  * await cluster.client.put('mode', 'fast');
  * await cluster.crash((await cluster.leader()).name);
  * await cluster.leader();
@@ -328,13 +333,16 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   async stop(name: string): Promise<void> {
-    await this.#handle(this.#host(name)).close();
+    const host = this.#host(name);
+    if (host.running !== null) this.#group.noteOutage(host, 'stop');
+    await this.#handle(host).close();
   }
 
   crash(name: string): Promise<void> {
     return this.#group.promptly(async () => {
       const host = this.#host(name);
       this.#group.memberOf(host);
+      this.#group.noteOutage(host, 'crash');
       await Promise.all([host.crash(), this.#handle(host).closeClient()]);
     });
   }
@@ -426,13 +434,14 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   isolate(name: string, options: { readonly clients?: boolean } = {}): Fault {
-    this.#host(name);
+    const { hasSockets } = this.#host(name).pause;
     checkFields('isolate()', options, { clients: 'a boolean' });
     const fault = this.#group.network.faults.add({
       ...CUT,
       covers: (from, to) => from === name || to === name,
       clientsOf: options.clients === true ? name : undefined,
     });
+    if (options.clients === true && hasSockets) fault.hits++;
     if (options.clients === true) fault.onClear(() => this.#group.clients.expectDisconnects());
     return this.logged(fault, 'isolate', name, options);
   }
@@ -467,6 +476,14 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   serverLog(): ServerLog {
     return this.#group.logs.read();
+  }
+
+  beginCleanup(): void {
+    this.#group.beginCleanup();
+  }
+
+  checkFaults(): void {
+    this.#group.checkFaults();
   }
 
   beginTest(): void {
@@ -505,9 +522,11 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return this.#read('diff()', (client) => differences(client, from, to));
   }
 
-  async close(): Promise<void> {
-    const clients = [...this.#handles.values()].map((handle) => handle.closeClient());
-    await Promise.all([...clients, this.#client?.close(), this.#group.close()]);
+  close(): Promise<void> {
+    return this.#group.withVerdict(async () => {
+      const clients = [...this.#handles.values()].map((handle) => handle.closeClient());
+      await Promise.all([...clients, this.#client?.close(), this.#group.close()]);
+    });
   }
 
   [Symbol.asyncDispose](): Promise<void> {

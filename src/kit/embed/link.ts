@@ -1,6 +1,7 @@
 /** Implements links: proxies to a member or cluster, whose faults affect only their own clients. */
 
 import { assert } from '../../base/assert.ts';
+import { errors } from '../../base/errors.ts';
 import { type Fault, InjectedFault } from '../../base/fault.ts';
 import { ValueError } from '../../base/value-error.ts';
 import type { EtcdClient } from '../../client/client.ts';
@@ -22,16 +23,12 @@ export interface LinkOptions extends ConnectOptions {
   readonly name?: string;
   /** Whether `advance` runs this client's timers. Default: the member's option `clientTime`. */
   readonly clientTime?: 'real' | 'manual';
-  /**
-   * Show the link's URLs in the member list that its clients receive, so that a client that
-   * discovers members stays on the link. Default: false.
-   */
-  readonly isAdvertised?: boolean;
 }
 
 /**
  * A proxy with its own URLs, created by `link`. A client of any library or language can use it. Its
- * faults affect only the clients that do.
+ * faults affect only the clients that do. The member list that they receive has the link's URLs,
+ * so a client that discovers members stays on the link.
  *
  * @example
  * ```ts
@@ -91,7 +88,6 @@ export interface ClientLink extends AsyncDisposable, CallControls {
 
 interface LinkParts {
   readonly name: string;
-  readonly isAdvertised: boolean;
   readonly proxy: FaultProxy;
   readonly calls: Interceptor;
   /** Opens a proxy port that forwards to the member URL `target`, and returns that port's URL. */
@@ -110,8 +106,10 @@ export class Link extends ScopedCalls implements ClientLink {
   readonly #pause = new Pause();
   /** The active faults that block all lease renewals, even on a new connection. */
   readonly #outages = new Set<InjectedFault<unknown>>();
-  /** Maps each member's client URL to the proxy URL that forwards to it. */
+  /** Maps the client URL of each member that the link is for to the proxy URL that forwards to it. */
   #routes = new Map<string, string>();
+  /** The same for any member, including those that a client has found in the member list. */
+  readonly #forwarded = new Map<string, Promise<string>>();
   #client: EtcdClient | null = null;
   #isClosed = false;
 
@@ -132,7 +130,7 @@ export class Link extends ScopedCalls implements ClientLink {
   async route(targets: readonly string[]): Promise<void> {
     const routes = new Map<string, string>();
     for (const target of targets) {
-      routes.set(target, this.#routes.get(target) ?? (await this.#parts.forward(target)));
+      routes.set(target, await this.urlFor(target));
     }
     this.#routes = routes;
     this.client.setEndpoints(this.clientUrls);
@@ -143,9 +141,13 @@ export class Link extends ScopedCalls implements ClientLink {
     return this.#proxy.carries(address, listenUrls);
   }
 
-  /** Maps member URLs to this link's URLs. Undefined unless the link is advertised. */
-  get advertisedRoutes(): ReadonlyMap<string, string> | undefined {
-    return this.#parts.isAdvertised ? this.#routes : undefined;
+  /** Returns the link's URL for a member's client URL, and opens its port on first use. */
+  urlFor(target: string): Promise<string> {
+    if (this.#isClosed) return Promise.reject(errors.stopped);
+    const url = this.#forwarded.get(target) ?? this.#parts.forward(target);
+    this.#forwarded.set(target, url);
+    url.catch(() => this.#forwarded.delete(target));
+    return url;
   }
 
   get clientUrls(): readonly string[] {
@@ -182,22 +184,10 @@ export class Link extends ScopedCalls implements ClientLink {
   }
 
   pause(): Fault {
-    const traffic = this.logged(this.#outage(this.#proxy.blackHole()), 'pause');
-    const timers = this.#pause.begin();
-    const clear = (): void => {
-      traffic.clear();
-      timers.clear();
-    };
-    return {
-      get hits() {
-        return traffic.hits + timers.hits;
-      },
-      get isActive() {
-        return timers.isActive;
-      },
-      clear,
-      [Symbol.dispose]: clear,
-    };
+    const fault = this.#outage(this.#proxy.blackHole());
+    const timers = this.#pause.begin(() => fault.hits++);
+    fault.onClear(() => timers.clear());
+    return this.logged(fault, 'pause');
   }
 
   async expireLeases(options?: ExpireOptions): Promise<readonly ExpiredLease[]> {
@@ -220,7 +210,7 @@ export class Link extends ScopedCalls implements ClientLink {
     return this.#isClosed || this.#proxy.hasFault;
   }
 
-  #outage(given: Fault): Fault {
+  #outage(given: Fault): InjectedFault<unknown> {
     const fault = this.#tracked(given);
     this.#outages.add(fault);
     fault.onClear(() => this.#outages.delete(fault));
@@ -254,6 +244,7 @@ export class Link extends ScopedCalls implements ClientLink {
     this.clearCallFaults();
     await this.#client?.close();
     this.#pause.clear();
+    await Promise.allSettled(this.#forwarded.values());
     await this.#proxy.close();
   }
 

@@ -50,7 +50,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   readonly caFile: string | null;
   /**
    * The seed that decides orderings that etcd does not guarantee, such as that of concurrent calls.
-   * Pass it as the option `orderSeed` to repeat them. Null without `behaveAs: '3.7'`.
+   * Pass it as the option `orderSeed` to repeat them. Null with `behaveAs: 'etcd-node'`.
    */
   readonly orderSeed: number | null;
   /**
@@ -58,7 +58,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
    * The timers of clients in real time do not follow, so healthy clients lose their leases too.
    * To expire only those of one client, use `expireLeases`. Such clients may also miss an outage,
-   * so test faults in real time. It waits for etcd, and not for your service's reaction.
+   * which fails the test, so test faults in real time. It waits for etcd, and not for your service's reaction.
    *
    * @throws `ValueError` unless the member was started with `time: 'manual'`.
    * @example
@@ -75,8 +75,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   advance(duration: string | number): Promise<void>;
   /**
    * Expires the leases that `key` or `prefix` selects, and returns them. All other leases stay. It
-   * works in real time too. The kit's own clients learn of the loss at once, and others at their
-   * next renewal, unless `notifyHolder` is set.
+   * works in real time too. The holder learns of the loss at its next renewal,
+   * unless `notifyHolder` is set.
    *
    * @throws `ValueError` if no lease has such a key, or without a quorum.
    * @example
@@ -103,7 +103,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /**
    * Starts the member again with its ports and data, stopping it first if it runs. `client` and
    * the links reconnect, and their watches and leases continue. Without a quorum this resolves at
-   * once, and the member serves clients when there is one.
+   * once, and the member serves clients when there is one. The member first stays away for as long
+   * as etcd would: see the option `downtime`.
    *
    * @throws `ValueError` if the member was removed from its cluster, or is a closed single member.
    * @example
@@ -132,6 +133,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    *
    * @throws `ValueError` if `dataDir` held data before the start, or a member that was started
    * separately has joined.
+   * @throws `UnhitFaultError` after the reset, if a fault has tested nothing.
    */
   reset(): Promise<void>;
   /**
@@ -172,6 +174,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /**
    * Stops the member and closes `client`. A single member also closes its links, and loses its data
    * if that is in memory. A member of a cluster keeps its data for `restart`.
+   *
+   * @throws `UnhitFaultError` after closing a single member, if a fault has tested nothing.
    */
   close(): Promise<void>;
 }
@@ -357,7 +361,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
       await Promise.all([this.closeClient(), stop()]);
     };
     if (group.isCluster) await group.promptly(() => closing(() => this.#host.stop('alone')));
-    else await closing(() => group.close());
+    else await group.withVerdict(() => closing(() => group.close()));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -365,13 +369,17 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   stop(): Promise<void> {
-    return this.#group.promptly(() => this.#host.stop('alone'));
+    return this.#group.promptly(() => {
+      if (this.#host.running !== null) this.#group.noteOutage(this.#host, 'stop');
+      return this.#host.stop('alone');
+    });
   }
 
   async crash(): Promise<void> {
     this.#group.checkOpen();
     await this.#group.promptly(async () => {
       this.checkRunning();
+      this.#group.noteOutage(this.#host, 'crash');
       await this.#host.crash();
     });
   }
@@ -386,6 +394,14 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   checkRunning(): void {
     this.#group.memberOf(this.#host);
+  }
+
+  beginCleanup(): void {
+    this.#group.beginCleanup();
+  }
+
+  checkFaults(): void {
+    this.#group.checkFaults();
   }
 
   beginTest(): void {

@@ -14,20 +14,3 @@ export function warn(code: string, text: string): void {
  * the client, so no fixture turns them into errors.
  */
 export const HINTS = ['ETCD_NODE_SKIPPED_OUTAGE', 'ETCD_NODE_BUSY_CLIENT'] as const;
-
-let hasWarnedOfDeviation = false;
-
-/**
- * Warns, once per thread, that a call avoided an error or delay that etcd would have caused.
- * `outcome` is the text from `ETCD_OUTCOMES` that describes it.
- */
-export function warnOfDeviation(method: string, outcome: string): void {
-  if (hasWarnedOfDeviation) return;
-  hasWarnedOfDeviation = true;
-  warn(
-    'ETCD_NODE_SPARED_CALL',
-    `On etcd, a ${method} call would have ${outcome}. This server spared it that, so a test may ` +
-      "pass here and fail on etcd. Pass behaveAs: '3.7' to meet etcd's errors, or " +
-      "behaveAs: 'etcd-node' to silence this warning. The flag of dev, run and serve is --behave-as.",
-  );
-}

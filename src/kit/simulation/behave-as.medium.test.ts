@@ -1,10 +1,8 @@
 import * as etcd3 from 'etcd3';
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import type { LeaseId } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { ETCD_OUTCOMES } from '../../config/behavior.ts';
-import * as warnings from '../embed/warnings.ts';
 import type { SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';
 
@@ -86,21 +84,9 @@ it.each(['member-pause', 'member-partition'] as const)(
   },
 );
 
-it('a simulation warns of a deviation from etcd, unless behaveAs is given', async () => {
-  // The real warning appears once in a process, which other test files share.
-  using warn = vi.spyOn(warnings, 'warnOfDeviation').mockImplementation(() => undefined);
-  const options = optionsOf(put, 'member-crash');
-  const explicit = await simulate({ ...options, behaveAs: 'etcd-node' });
-  await simulate({ ...options, faults: [] });
-  expect(warn).not.toHaveBeenCalled();
-  expect((await simulate(options)).traceHash).toBe(explicit.traceHash);
-  await simulate(optionsOf(get, 'member-crash'));
-  await simulate(optionsOf(timeToLive, 'member-partition'));
-  expect(warn.mock.calls).toEqual([
-    ['Put', ETCD_OUTCOMES.write],
-    ['Range', ETCD_OUTCOMES.read],
-    ['LeaseTimeToLive', ETCD_OUTCOMES.leaderCall],
-  ]);
+it('a simulation behaves as etcd 3.7 by default', async () => {
+  const { message } = await failureOf(optionsOf(put, 'member-crash'));
+  expect(message).toContain('request timed out');
 });
 
 it.each([3.7, '3.6', null])(

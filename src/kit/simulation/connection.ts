@@ -41,11 +41,6 @@ export interface Origin {
   onProgress(progress: Progress, rpc: string): void;
   /** Called when the worker starts a call, or opens a connection for one. */
   onCall(): void;
-  /**
-   * Called in the member's process if a call avoided an error or delay that etcd would have caused.
-   * `outcome` describes what etcd would have done.
-   */
-  onDeviation(rpc: string, outcome: string): void;
 }
 
 export interface SentRequest {
@@ -120,7 +115,6 @@ export class Connection {
     const { responseBytesMax = Number.POSITIVE_INFINITY } = this.#options;
     const method = must(this.#frontend.methods.get(path), 'members serve every client method');
     const caller = remoteCaller(metadata);
-    caller.onDeviation = (outcome) => this.#origin.onDeviation(rpcName(path), outcome);
     const fail = (error: ClientError): void => {
       if (!this.#calls.delete(fail)) return;
       this.#toMember(caller.cancel);

@@ -1,4 +1,4 @@
-/** The kinds of faults, and the sets of them that `simulate` offers. */
+/** The kinds of faults that `simulate` injects. */
 
 /** A kind of fault that `simulate` can inject. */
 export type SimulationFault =
@@ -14,7 +14,7 @@ export type SimulationFault =
   | 'compaction'
   | 'late-delivery';
 
-export const DEFAULT_FAULTS: readonly SimulationFault[] = [
+export const FAULT_KINDS: readonly SimulationFault[] = [
   'member-crash',
   'member-pause',
   'member-partition',
@@ -23,11 +23,7 @@ export const DEFAULT_FAULTS: readonly SimulationFault[] = [
   'worker-pause',
   'worker-partition',
   'connection-reset',
-];
-/** The kinds that `'all'` selects. Never add one: users' passing tests could start to fail. */
-export const ALL_FAULTS: readonly SimulationFault[] = [
-  ...DEFAULT_FAULTS,
   'worker-crash',
   'compaction',
+  'late-delivery',
 ];
-export const FAULT_KINDS: readonly SimulationFault[] = [...ALL_FAULTS, 'late-delivery'];

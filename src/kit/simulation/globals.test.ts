@@ -5,7 +5,7 @@ import { setTimeout as importedSetTimeout } from 'node:timers';
 import { scheduler, setTimeout as sleep, setInterval as ticks } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
+import { caller, failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { connect } from '../../client/client.ts';
 import type { SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';
@@ -15,7 +15,7 @@ const YEAR_2024 = Date.UTC(2024, 0);
 const capturedSetTimeout = setTimeout;
 
 function run(worker: SimulationWorker, options: Partial<SimulationOptions> = {}) {
-  return simulate({ ...SIMULATED, workers: [worker], ...options });
+  return simulate({ ...SIMULATED, workers: [worker, caller], ...options });
 }
 
 afterEach(() => void vi.useRealTimers());

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import zlib from 'node:zlib';
 import { expect, it } from 'vitest';
-import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
+import { caller, failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { simulate } from './simulate.ts';
 
 it("a worker's output through pino and stdout appears once, and does not fail the simulation", async () => {
@@ -33,7 +33,7 @@ it("a worker's output through pino and stdout appears once, and does not fail th
 
 it('a worker can append to a log file without failing the simulation', async () => {
   const path = join(mkdtempSync(join(tmpdir(), 'etcd-log-')), 'log');
-  await simulate({ ...QUIET, workers: [() => appendFile(path, 'line\n')] });
+  await simulate({ ...QUIET, workers: [() => appendFile(path, 'line\n'), caller] });
   expect(readFileSync(path, 'utf8')).toBe('line\nline\n');
 });
 
@@ -47,7 +47,7 @@ it.each([true, false])(
       crypto.createHash('sha256').update('text').digest('hex'),
     ];
     const [expected, { gunzip }] = [await compute(), zlib];
-    const workers = [async () => expect(await compute()).toEqual(expected)];
+    const workers = [async () => expect(await compute()).toEqual(expected), caller];
     await simulate({ ...QUIET, simulateGlobals, workers });
     expect(zlib.gunzip).toBe(gunzip);
   },

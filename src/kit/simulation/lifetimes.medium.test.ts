@@ -219,20 +219,18 @@ describe('the check for ineffective simulations', () => {
   }
   const reset = { at: 100, kind: 'connection-reset', target: 'w1' } as const;
 
-  it('reports a scheduled fault without an effect', async () => {
-    const result = await warningsOf({ faults: [reset] }, async ({ client, clock }) => {
+  it('rejects a scheduled fault without an effect', async () => {
+    const result = warningsOf({ faults: [reset] }, async ({ client, clock }) => {
       await clock.sleep(200);
       await client.get('a');
     });
-    expect(result).toMatchObject({ faults: { [reset.kind]: 0 }, faultsWithoutEffect: [reset] });
-    expect(result.warnings).toEqual([expect.stringMatching(/at: 100, .* had no effect/)]);
+    await expect(result).rejects.toThrow(/at: 100, .* had no effect/);
   });
 
-  it('reports the seeds in which no worker made a call', async () => {
+  it('reports the seeds in which no worker made a call, and rejects if that is all of them', async () => {
     const setup: SimulationWorker = async ({ client }) => void (await client.get('a'));
-    const idle = await warningsOf({ seeds: 2, setup: setup as never, check: setup }, () => {});
-    expect(idle.seedsWithoutCalls).toEqual([1, 2]);
-    expect(idle.warnings).toEqual([expect.stringContaining('no worker made a call in seeds 1, 2')]);
+    const idle = warningsOf({ seeds: 2, setup: setup as never, check: setup }, () => {});
+    await expect(idle).rejects.toThrow('no worker made a call in any seed');
     const { seedsWithoutCalls } = await warningsOf({ seeds: 10 }, async (context) => {
       // A call after the faults are healed does not count.
       if (context.random() < 0.5) await context.clock.sleep('2s');
@@ -247,7 +245,7 @@ describe('the check for ineffective simulations', () => {
       await client.get('a');
       await clock.sleep(200);
     });
-    expect(result).toMatchObject({ faultsWithoutEffect: [], seedsWithoutCalls: [], warnings: [] });
+    expect(result).toMatchObject({ seedsWithoutCalls: [], warnings: [] });
     expect(result.faults).toEqual({ [reset.kind]: 1 });
   });
 });

@@ -23,7 +23,7 @@ import { startRandomFaults } from './random-faults.ts';
 import type { Fault } from './schedule.ts';
 import { runSlice, trapErrors } from './slice.ts';
 import type { Trace } from './trace.ts';
-import { type Deviation, type Program, Worker } from './worker.ts';
+import { type Program, Worker } from './worker.ts';
 
 const RECOVERY_MS_MAX = 120_000;
 
@@ -41,8 +41,6 @@ export interface Outcome {
   readonly effective: ReadonlySet<Fault>;
   /** Whether any worker made a call while faults could strike. */
   readonly hasCalls: boolean;
-  /** A call that avoided an error or wait that it would have met on etcd, if there was one. */
-  readonly deviation: Deviation | undefined;
   /** Whether real timers were started. If so, the seed is replayed to find the code responsible. */
   readonly isSuspect: boolean;
 }
@@ -102,7 +100,6 @@ export class Run<State> {
       failure,
       ...this.#faults,
       hasCalls: this.#hasCalls,
-      deviation: this.#processes.find(({ deviation }) => deviation !== undefined)?.deviation,
       isSuspect: this.#isSuspect,
     };
   }

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { setTimeout as realSleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
+import { caller, failureOf, QUIET } from '../../../test/cluster/sim/quiet.ts';
 import { key, op } from '../../client/kv/txn.ts';
 import type { SimulationContext, SimulationOptions, SimulationWorker } from './options.ts';
 import { simulate } from './simulate.ts';
@@ -84,14 +84,6 @@ it("a simulation with faults: 'all' injects at least one compaction per seed on 
   const options = { seeds: 4, members: 1, duration: '10s', faults: 'all' } as const;
   const { faults } = await simulate({ ...options, workers: [writer] });
   expect(faults.compaction).toBeGreaterThanOrEqual(options.seeds);
-});
-
-it("a simulation with faults: 'all' injects no late-delivery fault", async () => {
-  const kindsOf = async (faults: SimulationOptions['faults']) =>
-    Object.keys((await simulate({ ...QUIET, faults, workers: [() => {}] })).faults);
-  expect([...(await kindsOf('all')), 'late-delivery']).toEqual(
-    await kindsOf(['all', 'late-delivery']),
-  );
 });
 
 it("a simulation's timeline shows keys, values and revisions, but no password", async () => {
@@ -188,7 +180,7 @@ describe('nondeterminism', () => {
 
   it('is not reported for simulated dates', async () => {
     const worker: SimulationWorker = ({ clock, log }) => log(new Date(clock.now()).toISOString());
-    const { timeline } = await simulate({ ...QUIET, workers: [worker] });
+    const { timeline } = await simulate({ ...QUIET, workers: [worker, caller] });
     expect(timeline.join()).toContain('w1 2023-11-14T');
   });
 });

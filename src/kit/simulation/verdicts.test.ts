@@ -51,9 +51,9 @@ it('by default runs three members for 30 s, with a timeout of two minutes', () =
 });
 
 it.each<[SimulationOptions['faults'], SimulationFault[], number]>([
-  [undefined, ['worker-crash', 'compaction', 'late-delivery'], 0],
-  ['all', ['late-delivery'], 0],
-  [['all', 'late-delivery'], [], 0],
+  [undefined, [], 0],
+  ['all', [], 0],
+  [FAULT_KINDS.filter((kind) => kind !== 'disk'), ['disk'], 0],
   [['late-delivery', { at: 0, kind: 'compaction' }, 'all', { at: 5, kind: 'compaction' }], [], 2],
 ])('the faults %j leave out only %j, and schedule %d', (faults, omitted, scheduled) => {
   const plan = planOf({ faults, workers: [put] });
@@ -173,7 +173,8 @@ describe('after a setup that takes longer than the duration', () => {
     [{ at: 0, on: 'Put', duration: 10 }, { at: 0, on: 'Put', duration: 450 }, [0, 14, 20]],
     [
       { kind: 'slow-network', at: 800, duration: 900, latency: 220 },
-      { kind: 'slow-network', at: 900, duration: 900, latency: 20 },
+      // It outlasts the stronger one, because a fault that is always hidden is refused.
+      { kind: 'slow-network', at: 900, duration: 1900, latency: 20 },
       [0, 14, 20],
     ],
     [
@@ -182,7 +183,6 @@ describe('after a setup that takes longer than the duration', () => {
       [0, 15, 20],
     ],
   ])('of the overlapping faults %j and %j, the stronger counts', async (first, second, ends) => {
-    vi.spyOn(process, 'emitWarning').mockReturnValue();
     onTestFinished(() => void vi.restoreAllMocks());
     const faults = [first, second].map((fault) => ({ kind, at: 0, ...fault }) as const);
     expect(await endsOf(...faults)).toEqual(ends);
@@ -280,11 +280,12 @@ describe('over the seeds 5 to 7, of which only the sixth makes a call', () => {
     } as const;
     const withOneEffect = { at: 500, kind: 'connection-reset', target: 'w2' } as const;
     const withoutEffect = { at: 600, kind: 'slow-network', target: 'w2', duration: 10 } as const;
-    expect(await resultOf(inOneSeed, withoutEffect, withOneEffect)).toMatchObject({
-      faults: { 'worker-pause': 1, 'connection-reset': 1, 'slow-network': 0 },
-      faultsWithoutEffect: [withoutEffect],
+    expect(await resultOf(inOneSeed, withOneEffect)).toMatchObject({
+      faults: { 'worker-pause': 1, 'connection-reset': 1 },
     });
-    expect(warnings()).toMatch(/slow-network.* had no effect in any seed/);
+    await expect(resultOf(inOneSeed, withoutEffect, withOneEffect)).rejects.toThrow(
+      /slow-network.* had no effect in any seed/,
+    );
   });
 });
 
@@ -374,7 +375,7 @@ it('each compaction fault compacts up to the revision of its moment', async () =
     expect(await client.get('a', { revision: 3 })).toBe('1');
   };
   const result = await simulate({ ...QUIET, seed: 1, faults, workers: [worker], check });
-  expect(result).toMatchObject({ faults: { compaction: 2 }, faultsWithoutEffect: [] });
+  expect(result).toMatchObject({ faults: { compaction: 2 } });
 });
 
 it('fails if the cluster does not recover, although every worker has returned', async () => {

@@ -19,11 +19,6 @@ import type { Detail } from './trace.ts';
 
 export type Program = (context: Omit<SimulationContext, 'state'>) => unknown;
 
-export interface Deviation {
-  readonly rpc: string;
-  readonly outcome: string;
-}
-
 interface WorkerParts {
   readonly name: string;
   /** The worker's address in the simulated network. */
@@ -50,8 +45,6 @@ export class Worker {
   proc: SimProcess;
   isDone = false;
   hasCalled = false;
-  /** The worker's first call for which etcd-node avoided an error or a wait that etcd causes. */
-  deviation: Deviation | undefined;
   onRequest: Origin['onRequest'] = () => false;
   onProgress: Origin['onProgress'] = () => {};
 
@@ -215,9 +208,6 @@ export class Worker {
       onProgress: (progress, rpc) => this.onProgress(progress, rpc),
       onCall: () => {
         this.hasCalled = true;
-      },
-      onDeviation: (rpc, outcome) => {
-        this.deviation ??= { rpc, outcome };
       },
     };
   }

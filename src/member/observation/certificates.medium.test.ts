@@ -1,7 +1,7 @@
 import { copyFileSync, rmSync } from 'node:fs';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../../test/support/certificates.ts';
-import { startEtcd } from '../../index.ts';
+import { startEtcd } from '../../../test/support/kit.ts';
 import { silentLog } from '../../log/log.ts';
 import { createMetrics } from '../../metrics/metrics.ts';
 import * as certificate from '../../tls/certificate.ts';

@@ -38,7 +38,7 @@ import {
   keyOf,
   valueBytesOf,
 } from '../../codec/key-value.ts';
-import { type Behavior, ETCD_OUTCOMES } from '../../config/behavior.ts';
+import type { Behavior } from '../../config/behavior.ts';
 import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import { bytesOf } from '../../mvcc/recent-events.ts';
@@ -74,10 +74,7 @@ async function leaveQueue(
   isTriedByEtcd: boolean,
   remove: (caller: Caller) => Promise<unknown>,
 ): Promise<void> {
-  if (access.enabled || !isTriedByEtcd) {
-    if (!leavesLockQueue) return;
-    caller.onDeviation?.(ETCD_OUTCOMES.lockKey);
-  }
+  if ((access.enabled || !isTriedByEtcd) && !leavesLockQueue) return;
   await remove(keepingWrites(caller)).catch(expectEtcdError);
 }
 
@@ -240,10 +237,6 @@ class Observer implements Caller {
     return this.#caller.overGateway;
   }
 
-  get onDeviation(): Caller['onDeviation'] {
-    return this.#caller.onDeviation;
-  }
-
   metadata(name: string): string | null {
     return this.#caller.metadata(name);
   }
@@ -376,10 +369,8 @@ async function enqueue(
     },
     caller,
   );
-  const [response, renewed] = await Promise.all([written, renewal]);
+  const [response] = await Promise.all([written, renewal]);
   const header = must(response.header, 'a response has a header');
-  const termBefore = renewed?.header?.raftTerm ?? header.raftTerm;
-  if (deps.rescuesWrites && termBefore < header.raftTerm) caller.onDeviation?.(ETCD_OUTCOMES.write);
   const [pair = null] = response.succeeded ? [] : pairsRead(response, 0);
   const revision = pair === null ? header.revision : createRevisionOf(pair);
   const hasOtherValue = pair !== null && Buffer.compare(valueBytesOf(pair), value) !== 0;

@@ -514,10 +514,3 @@ it('rate limits and the audit log identify a caller by its token, or by its cert
   await root.authDisable();
   expect(callers.map(services.served.nameOf)).toEqual(['', '', '']);
 });
-
-it('a Lock call does not invoke onDeviation if the leader has not changed', async () => {
-  const { id } = await root.leaseGrant({ ttl: 60 });
-  const { onDeviation } = Object.assign(user.caller, { onDeviation: vi.fn() });
-  await user.rpc.lock({ name: 'k', lease: id });
-  expect(onDeviation).not.toHaveBeenCalled();
-});

@@ -17,7 +17,7 @@ export function selfJoinOf(
   const { network, frontends, machines } = cluster;
   const { number, peerUrl } = machine;
   const ignore = (): void => {};
-  const hooks = { note: ignore, onProgress: ignore, onCall: ignore, onDeviation: ignore };
+  const hooks = { note: ignore, onProgress: ignore, onCall: ignore };
   const isConnected = (other: Machine): boolean =>
     !network.link(number, other.number).stops() && !network.link(other.number, number).stops();
   const dial = (joiner: Joiner): void => {

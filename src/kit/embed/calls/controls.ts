@@ -19,8 +19,8 @@ import type {
   CallHoldOptions,
   CallLog,
   CallWaitOptions,
-  UnhitFault,
 } from './types.ts';
+import type { UnhitFaults } from './unhit.ts';
 
 /** Faults that can block a client indefinitely, before its call reaches the log. */
 const BLOCKING = ['pause', 'blackHole', 'silenceConnections'];
@@ -39,10 +39,10 @@ export abstract class ScopedCalls implements CallControls {
     this.#after = scope.link === undefined ? 0 : calls.log.lastId;
   }
 
-  /** Returns `callLog().unhitFaults`, but also works if the log is off, as the fixtures need. */
-  static unhitFaultsOf(controls: CallControls): UnhitFault[] {
+  /** Returns the source of `callLog().unhitFaults`, which also works if the log is off. */
+  static unhitFaultsOf(controls: CallControls): UnhitFaults {
     assert(#calls in controls, 'the controls are in this thread');
-    return controls.#calls.unhit.list();
+    return controls.#calls.unhit;
   }
 
   /** Throws if `use` is not possible now, for example because this object is closed. */
@@ -101,11 +101,7 @@ export abstract class ScopedCalls implements CallControls {
   /** Logs a fault that the method `name` has injected. */
   protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
     const text = operationText(this.#scope, name, ...args);
-    this.#calls.logged(fault, text, BLOCKING.includes(name));
-    // Never report that a link's pause affected nothing. `hits` counts only traffic, but the pause
-    // may have delayed the client's timers.
-    if (name === 'pause' && this.#scope.link !== undefined) this.#calls.unhit.forget(fault);
-    return fault;
+    return this.#calls.logged(fault, text, BLOCKING.includes(name));
   }
 
   /** Logs a delay fault that the method `name` has injected. A long delay is marked as blocking. */
@@ -113,7 +109,7 @@ export abstract class ScopedCalls implements CallControls {
     const text = operationText(this.#scope, name, given);
     this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
     // `disturbDisk({})` only clears the previous fault, so do not report that it affected nothing.
-    if (JSON.stringify(given) === '{}') this.#calls.unhit.forget(fault);
+    if (JSON.stringify(given) === '{}') fault.optional();
     return fault;
   }
 

@@ -40,7 +40,7 @@ export function expiryText(member: string, { id, ttlSeconds, keys }: LeaseView):
 }
 
 function outcomeText(call: Call): string {
-  const { outcome, error, revision, succeeded, fault, isAbandoned, spared } = call;
+  const { outcome, error, revision, succeeded, fault, isAbandoned } = call;
   return words(
     outcome,
     error !== null && JSON.stringify(error),
@@ -49,7 +49,6 @@ function outcomeText(call: Call): string {
     fault === 'fail' && (revision === null ? '(injected)' : '(executed, response lost)'),
     fault === 'hold' && outcome !== 'HELD' && '(was held)',
     isAbandoned && '(client had gone)',
-    spared !== undefined && `(spared: on etcd it would have ${spared})`,
   );
 }
 

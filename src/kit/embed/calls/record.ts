@@ -66,7 +66,6 @@ export class CallRecord {
   succeeded: boolean | null = null;
   fault: Call['fault'] = null;
   isAbandoned = false;
-  spared: string | null = null;
   /** Whether the request can change keys. */
   isWrite: boolean;
   /** Whether the executed call failed, or was a transaction that took a read-only branch. */
@@ -125,15 +124,7 @@ export class CallRecord {
   }
 
   toCall(): Call {
-    const {
-      origin,
-      spans,
-      lease,
-      spared,
-      isWrite: _,
-      wroteNothing: __,
-      ...plain
-    }: CallRecord = this;
+    const { origin, spans, lease, isWrite: _, wroteNothing: __, ...plain }: CallRecord = this;
     const byName = spans.map((span) => [JSON.stringify(span), span] as const);
     const distinct = [...new Map(byName).values()];
     return {
@@ -142,7 +133,6 @@ export class CallRecord {
       keys: distinct.map(({ key }) => keyTextOf(key)),
       rangeEnds: distinct.map(({ rangeEnd }) => keyTextOf(rangeEnd)),
       lease: lease === null ? null : String(lease),
-      ...(spared !== null && { spared }),
     };
   }
 }

@@ -6,7 +6,6 @@ import { EMPTY_BYTES } from '../../../base/types.ts';
 import { isMarkedAsBackground } from '../../../client/transport/background.ts';
 import type { Input, Output } from '../../../server/calls/rpc.ts';
 import type { Pause } from '../faults/pause.ts';
-import type { NoteOutcome } from './deviations.ts';
 import type { CallRecord } from './record.ts';
 import {
   type Failure,
@@ -24,7 +23,8 @@ interface StreamParts {
   readonly rules: Rules;
   readonly pause: Pause;
   readonly output: Output<Encoded>;
-  readonly noteOutcome: NoteOutcome | null;
+  /** Counts a hit of `failure`, and returns its error. */
+  strike(failure: Failure): EtcdError;
 }
 
 type Deliver = (message: Uint8Array) => void;
@@ -66,6 +66,10 @@ export class InterceptedStream implements Output<Encoded> {
     this.#isAwaited = !parts.opening.isBackground;
   }
 
+  get member(): string {
+    return this.#parts.opening.origin.member;
+  }
+
   get hasWatches(): boolean {
     const { records } = this.#parts;
     return records.isWatch && records.spans.length > 0;
@@ -89,7 +93,8 @@ export class InterceptedStream implements Output<Encoded> {
     const { opening, records } = this.#parts;
     const { method, isCarriedOut } = failure.rule;
     if (this.#isOver || isCarriedOut || method !== opening.method) return;
-    if (failure.take({ ...opening, spans: records.spans })) this.#abort(failure.strike(), true);
+    if (failure.take({ ...opening, spans: records.spans }))
+      this.#abort(this.#parts.strike(failure), true);
   }
 
   /**
@@ -102,8 +107,7 @@ export class InterceptedStream implements Output<Encoded> {
   send(encoded: Encoded): void {
     if (this.#isOver) return;
     const response = contiguous(encoded);
-    const { opening, records, rules, output, noteOutcome } = this.#parts;
-    noteOutcome?.(records.oldestRequest, null);
+    const { opening, records, rules, output } = this.#parts;
     const { call = null, error = null } = records.response(response) ?? {};
     const message = this.#messageOf(call, !this.#isAwaited);
     this.#isAwaited = !opening.isBackground;
@@ -111,7 +115,7 @@ export class InterceptedStream implements Output<Encoded> {
     const isRefused = call?.method === 'watch' && error !== null;
     const deliver: Deliver = () => {
       const failure = isRefused ? undefined : rules.failure(message, true);
-      if (failure !== undefined) return this.#abort(failure.strike(), true);
+      if (failure !== undefined) return this.#abort(this.#parts.strike(failure), true);
       output.send(encoded);
       if (call !== null) records.finish(call, error);
     };
@@ -125,8 +129,6 @@ export class InterceptedStream implements Output<Encoded> {
   }
 
   end(error: unknown): void {
-    const { records, noteOutcome } = this.#parts;
-    if (!this.#isOver) noteOutcome?.(records.oldestRequest, error);
     if (error !== null) this.#abort(error, false);
     else this.#pass(this.#responses, EMPTY_BYTES, () => this.#abort(null, false));
   }
@@ -138,7 +140,7 @@ export class InterceptedStream implements Output<Encoded> {
     const message = this.#messageOf(call, isBackground);
     const deliver: Deliver = (bytes) => {
       const failure = rules.failure(message, false);
-      if (failure !== undefined) return this.#abort(failure.strike(), true);
+      if (failure !== undefined) return this.#abort(this.#parts.strike(failure), true);
       this.#isAwaited ||= !isBackground;
       input.message(bytes);
     };

@@ -209,11 +209,6 @@ export interface Call {
   readonly isAbandoned: boolean;
   /** Whether this package's client sent the call by itself, for example to renew a lease. */
   readonly isBackground: boolean;
-  /**
-   * What the call would have done on etcd, such as `failed with "leader changed"`. It is set if
-   * this server avoided that outcome and the option `behaveAs` was not given. Default: absent.
-   */
-  readonly spared?: string;
 }
 
 /** An entry of the call log that is not a call, such as an injected fault or a leader change. */
@@ -249,13 +244,13 @@ export interface CallLog {
    */
   readonly earlierFaults?: string;
   /**
-   * The faults and holds that have affected nothing, even if they were cleared or a `reset`
-   * followed. The latest 100 are kept.
+   * The faults that have tested nothing since the start or the last `reset`, even if they were
+   * cleared. Optional faults are left out. The latest 100 are kept.
    */
   readonly unhitFaults: readonly UnhitFault[];
 }
 
-/** A fault that has affected nothing, and so has tested nothing. */
+/** A fault that has tested nothing, and so fails its test with an `UnhitFaultError`. */
 export interface UnhitFault {
   /** The `id` of the call log entry that records the injection of this fault. */
   readonly id: number;
@@ -266,4 +261,6 @@ export interface UnhitFault {
    * followed by the reason.
    */
   readonly nearMisses: readonly string[];
+  /** Why the fault has tested nothing, followed by `nearMisses`. */
+  readonly message: string;
 }

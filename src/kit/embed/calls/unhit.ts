@@ -1,126 +1,178 @@
-/** Keeps the faults that have affected nothing, and finds the calls that almost matched them. */
+/**
+ * Decides which faults of a store or cluster have tested nothing. Every way to end a test takes its
+ * verdict from here: the fixtures, `close`, `reset`, a thread and the control API.
+ */
 
-import type { Fault } from '../../../base/fault.ts';
-import { lineOf } from './format.ts';
+import { type Fault, InjectedFault } from '../../../base/fault.ts';
 import type { Journal } from './journal.ts';
-import { FAULT_METHODS, hasKeys } from './match.ts';
-import { type CallRecord, WRITE_METHODS } from './record.ts';
-import { type Condition, type Rule, RuleFault } from './rules.ts';
+import { type Lifetime, nearMisses } from './near-misses.ts';
+import { RuleFault } from './rules.ts';
 import type { UnhitFault } from './types.ts';
 
 const FAULTS_MAX = 100;
-const NEAR_MISSES_MAX = 5;
+/** This many failed calls are remembered, in case that their client retries them. */
+const FAILED_CALLS_MAX = 10_000;
 
-/** Why a call did not hit a fault, from the closest miss to the farthest. */
-const REASONS = {
-  otherFault: 'another fault took it',
-  unfinished: 'it has no response yet',
-  abandoned: 'its client had gone',
-  refused: 'it was not executed',
-  written: 'it wrote nothing',
-  reserved: 'the fault was reserved for another call',
-  writeMethod: 'it writes by another method, which isWrite: true would match',
-  background: 'the client sent it by itself',
-  scope: 'it used another link or member',
-  late: 'it came after the fault was cleared',
-  early: 'it came before the fault',
-  key: 'it names other keys',
-  isWrite: 'isWrite does not match',
-  method: 'it has another method',
-} as const;
+const NO_CLIENT =
+  'tested nothing, because no client ever called this etcd. Give your service its clientUrls, or ' +
+  "set the option unhitFaults to 'ignore'.";
+const HIDDEN =
+  "tested nothing, because the kit's client hid it by a retry. Aim it at your service with a link, " +
+  'give it a code that is not retried, or mark it as optional.';
 
-type Reason = keyof typeof REASONS;
-
-/** A fault's description, and the IDs of the log entries between which it was active. */
-interface Injection {
+interface Injection extends Lifetime {
+  readonly fault: InjectedFault<unknown>;
   readonly text: string;
-  readonly id: number;
-  endId: number;
+  /** Set if the entry is known from the start to have tested nothing. */
+  readonly message?: string;
+  /** The number of its hits that a retry has hidden. */
+  hidden: number;
+  isReported: boolean;
 }
 
 export class UnhitFaults {
   readonly #log: Journal;
-  readonly #faults = new Map<Fault, Injection>();
+  readonly #pending = new Set<Injection>();
+  readonly #injections = new WeakMap<Fault, Injection>();
+  /** The faults that have failed each call of the kit's clients, by the call's ID. */
+  readonly #failedCalls = new Map<string, Injection[]>();
+  #hasClient = false;
+  #isCleaningUp = false;
 
   constructor(log: Journal) {
     this.#log = log;
   }
 
   /** Starts tracking `fault`. The newest log entry must be that of its injection. */
-  add(fault: Fault, text: string): void {
-    for (const other of this.#faults.keys()) if (other.hits > 0) this.forget(other);
-    // Safety: a fault is dropped only in favour of cleared ones, which can no longer be hit.
-    const cleared = [...this.#faults.keys()].filter(({ isActive }) => !isActive);
-    for (const other of cleared.slice(0, -FAULTS_MAX)) this.forget(other);
-    const injection = { text, id: this.#log.lastId, endId: Number.POSITIVE_INFINITY };
-    this.#faults.set(fault, injection);
-    if (!(fault instanceof RuleFault)) return;
+  add(fault: InjectedFault<unknown>, text: string, message?: string): void {
+    this.#prune();
+    const injection: Injection = {
+      fault,
+      text,
+      ...(message !== undefined && { message }),
+      id: this.#log.lastId,
+      endId: Number.POSITIVE_INFINITY,
+      hidden: 0,
+      isReported: false,
+    };
+    this.#pending.add(injection);
+    this.#injections.set(fault, injection);
     fault.onClear(() => {
       injection.endId = this.#log.lastId;
     });
   }
 
-  forget(fault: Fault): void {
-    this.#faults.delete(fault);
+  /**
+   * Tracks an outage that has no handle, such as a crash. It counts once the store has had a client,
+   * unless `message` says why it cannot.
+   */
+  addOutage(text: string, message?: string): void {
+    const outage = new InjectedFault(null);
+    outage.hits = message === undefined ? 1 : 0;
+    this.add(outage, text, message);
+    outage.clear();
+  }
+
+  noteClient(): void {
+    this.#hasClient ||= !this.#isCleaningUp;
+  }
+
+  /** From now on, a first client is the cleanup's, and does not count. */
+  beginCleanup(): void {
+    this.#isCleaningUp = true;
+  }
+
+  /** Notes that `fault` has failed an attempt of the call with this ID. */
+  noteFailure(callId: string, fault: Fault): void {
+    const injection = this.#injections.get(fault);
+    if (injection === undefined) return;
+    const injections = this.#failedCalls.get(callId) ?? [];
+    injections.push(injection);
+    this.#failedCalls.set(callId, injections);
+    const [oldest = ''] = this.#failedCalls.keys();
+    if (this.#failedCalls.size > FAILED_CALLS_MAX) this.#failedCalls.delete(oldest);
+  }
+
+  hasFailed(callId: string): boolean {
+    return this.#failedCalls.has(callId);
+  }
+
+  /** Notes that the call with this ID got through, so its caller saw none of the earlier failures. */
+  noteSuccess(callId: string): void {
+    for (const injection of this.#failedCalls.get(callId) ?? []) {
+      injection.hidden++;
+      this.#pending.add(injection);
+    }
+    this.#failedCalls.delete(callId);
+  }
+
+  /** Forgets all faults and clients, because the store has been reset. */
+  clear(): void {
+    this.#pending.clear();
+    this.#failedCalls.clear();
+    this.#hasClient = false;
+    this.#isCleaningUp = false;
+  }
+
+  /** The faults that have tested nothing so far. */
+  get faults(): Fault[] {
+    return this.#unhit().map(({ fault }) => fault);
   }
 
   list(): UnhitFault[] {
-    const unhit = [...this.#faults].filter(([{ hits }]) => hits === 0).slice(-FAULTS_MAX);
-    const calls = unhit.length === 0 ? [] : this.#log.callsAfter(0);
-    return unhit.map(([fault, injection]) => ({
-      id: injection.id,
-      text: injection.text,
-      nearMisses: fault instanceof RuleFault ? nearMisses(fault.rule, injection, calls) : [],
-    }));
+    return this.#unhit()
+      .slice(-FAULTS_MAX)
+      .map((injection) => this.#describe(injection));
+  }
+
+  /** Says why `fault` has tested nothing so far. Returns null if it has, or if it is optional. */
+  describe(fault: Fault): UnhitFault | null {
+    const injection = this.#injections.get(fault);
+    return injection && this.#isUnhit(injection) ? this.#describe(injection) : null;
+  }
+
+  /** Returns the messages of the faults that have tested nothing, each of them only once. */
+  report(): string[] {
+    const unreported = this.#unhit().filter(({ isReported }) => !isReported);
+    for (const injection of unreported) injection.isReported = true;
+    return unreported.slice(-FAULTS_MAX).map((injection) => this.#describe(injection).message);
+  }
+
+  #unhit(): Injection[] {
+    return [...this.#pending].filter((injection) => this.#isUnhit(injection));
+  }
+
+  #isUnhit(injection: Injection): boolean {
+    return !injection.fault.isOptional && !(this.#hasClient && hasHit(injection));
+  }
+
+  #prune(): void {
+    for (const each of this.#pending) if (!this.#isUnhit(each)) this.#pending.delete(each);
+    // Safety: a fault is dropped only in favour of cleared ones that will have the same verdict.
+    const cleared = [...this.#pending].filter(({ fault }) => !fault.isActive);
+    for (const alike of [cleared.filter(hasHit), cleared.filter((each) => !hasHit(each))]) {
+      for (const each of alike.slice(0, -FAULTS_MAX)) this.#pending.delete(each);
+    }
+  }
+
+  #describe(injection: Injection): UnhitFault {
+    const { fault, id, text } = injection;
+    const isMissed = fault.hits === 0;
+    const close =
+      isMissed && fault instanceof RuleFault
+        ? nearMisses(fault.rule, injection, this.#log.callsAfter(0))
+        : [];
+    const missed = 'was never hit, so it tested nothing.';
+    const reason = isMissed ? missed : hasHit(injection) ? NO_CLIENT : HIDDEN;
+    const lines = [
+      injection.message ?? `The fault ${text} ${reason}`,
+      ...(close.length === 0 ? [] : ['These calls came close:']),
+      ...close.map((line) => `  ${line}`),
+    ];
+    return { id, text, nearMisses: close, message: lines.join('\n') };
   }
 }
 
-/** Describes the calls that almost matched: the first one for each reason and method. */
-function nearMisses(rule: Rule, injection: Injection, calls: readonly CallRecord[]): string[] {
-  const groups = new Map<string, { call: CallRecord; reason: Reason; others: number }>();
-  for (const call of calls) {
-    const reason = reasonOf(rule, injection, call);
-    if (reason === null) continue;
-    const name = `${reason} ${call.method}`;
-    const group = groups.get(name);
-    if (group === undefined) groups.set(name, { call, reason, others: 0 });
-    else group.others++;
-  }
-  const order = Object.keys(REASONS);
-  return [...groups.values()]
-    .sort((a, b) => order.indexOf(a.reason) - order.indexOf(b.reason))
-    .slice(0, NEAR_MISSES_MAX)
-    .map(({ call, reason, others }) => {
-      const more = others > 0 ? `; ${others} more like it` : '';
-      return `${lineOf(call.toCall()).trimEnd()} (${REASONS[reason]}${more})`;
-    });
-}
-
-/**
- * Returns why the fault did not affect `call`. Returns null unless the call almost matched, which
- * means that it failed at most one of the fault's conditions.
- */
-function reasonOf(rule: Rule, { id, endId }: Injection, call: CallRecord): Reason | null {
-  if (!FAULT_METHODS.includes(call.method)) return null;
-  let reason: Reason | null = call.id < id ? 'early' : call.id > endId ? 'late' : null;
-  for (const condition in rule.conditions) {
-    if (rule.conditions[condition as Condition](call)) continue;
-    if (reason !== null) return null;
-    reason = condition as Condition;
-  }
-  if (reason === 'method') return methodReasonOf(rule.method, call);
-  if (reason !== null) return reason;
-  if (call.fault !== null) return 'otherFault';
-  if (!call.isFinished) return 'unfinished';
-  if (call.isAbandoned) return 'abandoned';
-  return call.outcome === 'OK' ? 'reserved' : 'refused';
-}
-
-/**
- * Classifies a call that matches a fault in all but its method. Returns null, so that the call is
- * not reported, unless both the call and the fault's `method` work on keys.
- */
-function methodReasonOf(method: string | null, call: CallRecord): Reason | null {
-  if (method === null || !hasKeys(method) || call.spans.length === 0) return null;
-  return call.isWrite && (method === 'txn' || WRITE_METHODS.has(method)) ? 'writeMethod' : 'method';
+function hasHit({ fault, hidden }: Injection): boolean {
+  return fault.hits > hidden;
 }

@@ -1,30 +1,42 @@
 /** Rewrites member lists, so that a client that discovers members stays on its link. */
 
 import { contiguous } from '../../../base/message.ts';
+import type { MemberId } from '../../../base/types.ts';
 import {
   decodeMemberListResponse,
   encodeMemberListResponse,
 } from '../../../codec/gen/etcdserverpb.ts';
 import { decode, encode } from '../../../codec/wire.ts';
+import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
-/** Maps member URLs to link URLs for the client at `address`. Undefined means no rewriting. */
-type RoutesOf = (address: string) => ReadonlyMap<string, string> | undefined;
+interface Detour {
+  urlFor(target: string): Promise<string>;
+}
 
-export function advertisingLinks(gate: RpcGate, routesOf: RoutesOf): RpcGate {
+/** `clientUrlsOf` returns undefined for a member that was started separately. Its URLs stay. */
+export function advertisingLinks(
+  gate: RpcGate,
+  linkOf: (caller: Caller) => Detour | null,
+  clientUrlsOf: (id: MemberId) => readonly string[] | undefined,
+): RpcGate {
   return {
     ...gate,
     unary(method, request, caller) {
-      const routes = method.name === 'MemberList' ? routesOf(caller.address ?? '') : undefined;
+      const link = method.name === 'MemberList' ? linkOf(caller) : null;
       const response = gate.unary(method, request, caller);
-      if (routes === undefined) return response;
-      return Promise.resolve(response).then((bytes) => {
+      if (link === null) return response;
+      return Promise.resolve(response).then(async (bytes) => {
         const list = decode(decodeMemberListResponse, contiguous(bytes));
-        const members = list.members.map((member) => ({
-          ...member,
-          clientUrls: member.clientUrls.map((url) => routes.get(url) ?? url),
-        }));
-        return encode(encodeMemberListResponse, { ...list, members });
+        const members = list.members.map(async (member) => {
+          const targets = clientUrlsOf(member.id);
+          if (targets === undefined || member.clientUrls.length === 0) return member;
+          return {
+            ...member,
+            clientUrls: await Promise.all(targets.map((url) => link.urlFor(url))),
+          };
+        });
+        return encode(encodeMemberListResponse, { ...list, members: await Promise.all(members) });
       });
     },
   };

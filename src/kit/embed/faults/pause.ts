@@ -12,7 +12,7 @@ const HELD_BYTES_MAX = 64 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 1024;
 
 export class Pause {
-  readonly #faults = new FaultSet<null>(() => this.#update());
+  readonly #faults = new FaultSet<(() => void) | null>(() => this.#update());
   readonly #sockets = new Set<Socket>();
   readonly #held: (() => void)[] = [];
   #heldBytes = 0;
@@ -22,8 +22,13 @@ export class Pause {
     return this.#isPaused;
   }
 
-  begin(): Fault {
-    return this.#faults.add(null);
+  get hasSockets(): boolean {
+    return this.#sockets.size > 0;
+  }
+
+  /** `onHit` is called for each callback that the pause delays. */
+  begin(onHit: (() => void) | null = null): Fault {
+    return this.#faults.add(onHit);
   }
 
   clear(): void {
@@ -33,7 +38,7 @@ export class Pause {
   /** Runs `fn` now, or when the pause ends. */
   run(fn: () => void): void {
     if (!this.#isPaused) return fn();
-    this.#faults.hit(() => true);
+    for (const onHit of this.#faults.hit(() => true)) onHit?.();
     this.#held.push(fn);
   }
 

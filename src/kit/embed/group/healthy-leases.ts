@@ -9,11 +9,10 @@
 import type { LeaseView } from '../../../lease/lessor.ts';
 import { systemClock } from '../../../platform/clock.ts';
 import type { Renewer } from '../leases/holders.ts';
-import type { Host, Surroundings } from './host.ts';
+import type { Surroundings } from './host.ts';
 import { hasQuorum } from './quorum.ts';
 
 type Watched = Surroundings & {
-  readonly hosts: readonly Host[];
   warn(code: string, text: string): void;
 };
 

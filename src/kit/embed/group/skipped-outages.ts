@@ -1,7 +1,7 @@
 /**
- * Warns when manual time passes during a fault or an election. A service that runs in real time makes
- * few calls meanwhile, or none, so it may pass a test that it would fail against etcd. It also warns
- * when an election is due, and manual time stands still.
+ * Fails a test in which manual time passes during a fault or an election. A service that runs in real
+ * time makes few calls meanwhile, or none, so it may pass a test that it would fail against etcd. It
+ * only warns when an election is due and manual time stands still, which depends on real time.
  *
  * The kit cannot see which URLs a client knows. So a fault of any member concerns every client, and
  * only the fault of a link is limited to the clients of that link.
@@ -25,6 +25,10 @@ type Watched = Pick<Surroundings, 'calls' | 'network' | 'plan'> & {
 
 /** How often per election timeout of real time a cluster is checked for a leader. */
 const IDLE_CHECKS = 4;
+const ADVICE =
+  'A client that runs in real time may have missed this outage, so a service that cannot survive ' +
+  'it may pass. Test faults in real time, and call expireLeases() instead of waiting for a TTL. ' +
+  "If the client is only the test's probe, set the option skippedOutages to 'ignore'.";
 
 export class SkippedOutages {
   readonly #group: Watched;
@@ -32,6 +36,7 @@ export class SkippedOutages {
   #stop: Stop | null = null;
   #leaderlessChecks = 0;
   #hasRealTimeClient = false;
+  #hasSkipped = false;
   readonly #realTimeLinks = new WeakSet<Link>();
   /** The members that a client may know, including those that have been removed since. */
   #members = new Set<Host>();
@@ -42,7 +47,9 @@ export class SkippedOutages {
 
   /** Starts watching, once the members have had their first election. */
   start(): void {
-    if (this.#group.plan.kit.time !== 'manual') return;
+    const { time, skippedOutages } = this.#group.plan.kit;
+    if (time !== 'manual' || skippedOutages === 'ignore') return;
+    this.#hasSkipped = false;
     this.#stop ??= memberClock.every(this.#electionMs / IDLE_CHECKS, () => this.#checkIdle());
     this.#members = new Set(this.#group.hosts);
   }
@@ -88,7 +95,10 @@ export class SkippedOutages {
   check(waitedMs: number | null): void {
     if (this.#stop === null || (waitedMs !== null && waitedMs < this.#electionMs / 2)) return;
     const [outage] = this.#outages();
-    if (outage !== undefined) this.#warn(`passed while ${outage}`);
+    if (outage === undefined || this.#hasSkipped) return;
+    this.#hasSkipped = true;
+    const text = `Manual time passed while ${outage}`;
+    this.#group.calls.unhit.addOutage(text, `${text}. ${ADVICE}`);
   }
 
   /** Notices a test that sleeps through an outage, in which real time would hold an election. */
@@ -96,20 +106,15 @@ export class SkippedOutages {
     const group = this.#group;
     const isDue = this.#hasRealTimeClient && group.hosts.length > 1 && !leaderOf(group);
     this.#leaderlessChecks = isDue ? this.#leaderlessChecks + 1 : 0;
-    if (this.#leaderlessChecks > IDLE_CHECKS) this.#warn('stood still while etcd had no leader');
+    if (this.#leaderlessChecks <= IDLE_CHECKS) return;
+    group.hint(
+      'ETCD_NODE_SKIPPED_OUTAGE',
+      `manual time stood still while etcd had no leader. ${ADVICE}`,
+    );
   }
 
   get #electionMs(): number {
     return this.#group.plan.settings.electionTimeout ?? 1000;
-  }
-
-  #warn(what: string): void {
-    this.#group.hint(
-      'ETCD_NODE_SKIPPED_OUTAGE',
-      `manual time ${what}. A client that runs in real time may have missed this ` +
-        "outage, so a service that cannot survive it may pass. Test faults with time: 'real', and " +
-        'call expireLeases() instead of waiting for a TTL',
-    );
   }
 
   /** Describes whatever a client that runs in real time could meet now. */

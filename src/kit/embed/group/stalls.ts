@@ -20,7 +20,6 @@ const CALLS_MAX = 100;
 const WARNINGS_MAX = 10;
 
 type Watched = Surroundings & {
-  readonly hosts: readonly Host[];
   warn(code: string, text: string): void;
 };
 /** Something that is waiting, the seconds before a warning, and the warning's text. */

@@ -21,9 +21,9 @@ export interface ExpireOptions {
    */
   readonly prefix?: Text;
   /**
-   * Send the holder a TTL of 0 at once, on its open keep-alive stream. etcd sends that only in
-   * response to the next renewal, so the option hides the time in which the holder and its successor
-   * both believe that they lead. Default: false.
+   * Send the holder a TTL of 0 at once, on its open keep-alive stream, or tell it directly if it is
+   * one of the kit's clients. etcd waits for the next renewal, so the option hides the time in which
+   * the holder and its successor both believe that they lead. Default: false.
    */
   readonly notifyHolder?: boolean;
 }

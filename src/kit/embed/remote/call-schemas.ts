@@ -66,7 +66,7 @@ export const CALL_FILTER = fields(FILTER);
 export const HOLD_WAIT = fields(WAIT);
 export const CALL_WAIT = fields({ ...FILTER, ...WAIT });
 
-const ALWAYS_IN_CALL = {
+export const CALL = allOf({
   type: TEXT,
   id: COUNT,
   timeMs: COUNT,
@@ -86,15 +86,7 @@ const ALWAYS_IN_CALL = {
   fault: orNull({ type: 'string', enum: ['fail', 'hold'] }),
   isAbandoned: BOOLEAN,
   isBackground: BOOLEAN,
-} satisfies Record<Exclude<keyof Call, 'spared'>, Schema>;
-
-export const CALL = fields(
-  {
-    ...ALWAYS_IN_CALL,
-    spared: about(TEXT, 'without behaveAs: what it would have done on etcd, if that is worse'),
-  },
-  Object.keys(ALWAYS_IN_CALL),
-);
+} satisfies Record<keyof Call, Schema>);
 
 const LOG_FIELDS = {
   entries: {
@@ -107,11 +99,12 @@ const LOG_FIELDS = {
   text: TEXT,
   unhitFaults: {
     type: 'array',
-    description: 'the faults and holds without a hit',
+    description: 'the faults that have tested nothing',
     items: allOf({
       id: about(COUNT, 'the log entry of its injection'),
       text: about(TEXT, 'how it was injected'),
       nearMisses: about(TEXTS, 'up to five calls that almost matched, each with the reason'),
+      message: about(TEXT, 'why it has tested nothing, with those calls'),
     } satisfies Record<keyof UnhitFault, Schema>),
   },
 } satisfies Record<Exclude<keyof CallLog, 'earlierFaults'>, Schema>;

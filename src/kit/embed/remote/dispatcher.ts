@@ -20,6 +20,8 @@ export class Dispatcher {
     // faults stay in the map, because callers can still query them.
     if (kind === 'member' && name === 'close') this.#objects.delete(target);
     const result = await execute(kind, object, name, args);
+    // `optional` returns its fault, which cannot be sent to another thread.
+    if (name === 'optional') return undefined;
     return creates === undefined ? result : this.#keep(creates, result);
   }
 

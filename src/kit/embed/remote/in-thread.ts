@@ -15,7 +15,7 @@ import type {
 import { Clients, disconnectsNoticed, mergeOptions } from '../clients.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ServerLog } from '../group/server-logs.ts';
-import type { ExpiredLease } from '../leases/expiry.ts';
+import type { ExpiredLease, ExpireOptions } from '../leases/expiry.ts';
 import type { ClientLink, LinkOptions } from '../link.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
@@ -91,6 +91,8 @@ export interface ThreadFault extends AsyncDisposable {
   hits(): Promise<number>;
   /** Removes this fault and leaves all others in place. */
   clear(): Promise<void>;
+  /** Lets the test pass even if this fault has no hit. */
+  optional(): Promise<void>;
 }
 
 /**
@@ -186,6 +188,7 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
     checkResettable,
     beginTest: _begin,
     endTest: _end,
+    beginCleanup: _cleanUp,
     ...remote
   } = stubOf(thread, 'member', reference);
   const clients = new Clients();
@@ -197,14 +200,18 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
     opened.push(client);
     return client;
   };
-  const notifyClients = (expired: readonly ExpiredLease[]): readonly ExpiredLease[] => {
-    clients.expire(expired.map(({ id }) => BigInt(id)));
+  const notifyClients = (expired: readonly ExpiredLease[], options?: ExpireOptions) => {
+    if (options?.notifyHolder === true) clients.expire(expired.map(({ id }) => BigInt(id)));
     return expired;
   };
   let closed: Promise<void> | null = null;
   const close = (): Promise<void> => {
-    closed ??= Promise.all(opened.map((client) => client.close()))
-      .then(() => thread.cleanUp(remote.close()))
+    // As in the same thread, only the first call reports the faults that have tested nothing.
+    if (closed !== null) return closed.catch(() => undefined);
+    // The member closes first, so that the clients' last calls do not count as hits.
+    const closing = thread.cleanUp(remote.close());
+    closed = Promise.allSettled([closing, ...opened.map((client) => client.close())])
+      .then(() => closing)
       .finally(() => thread.release());
     return closed;
   };
@@ -215,19 +222,19 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
       await remote.advance(duration);
       clients.expire(await expiredLeases(clients.leaseIds));
     },
-    expireLeases: (options) => remote.expireLeases(options).then(notifyClients),
+    expireLeases: async (options) => notifyClients(await remote.expireLeases(options), options),
     async reset() {
       await checkResettable();
       clients.reset();
       await remote.reset();
     },
-    async link({ name, isAdvertised = false, ...options } = {}) {
-      const own = { isAdvertised, ...(name === undefined ? {} : { name }) };
+    async link({ name, ...options } = {}) {
+      const own = name === undefined ? {} : { name };
       const link = stubOf(thread, 'link', await remote.link(own));
       const client = connect(link.clientUrls, options);
       const close = (): Promise<void> => client.close().then(() => thread.cleanUp(link.close()));
-      const expireLeases: ThreadLink['expireLeases'] = (selection) =>
-        link.expireLeases(selection).then(notifyClients);
+      const expireLeases: ThreadLink['expireLeases'] = async (selection) =>
+        notifyClients(await link.expireLeases(selection), selection);
       return { ...link, client, expireLeases, close, [Symbol.asyncDispose]: close };
     },
     fork: () => openMember(thread, remote.fork),
@@ -238,7 +245,8 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
 
 function faultIn(thread: ThreadChannel, fault: Stub<'fault'>): ThreadFault {
   const clear = (): Promise<void> => thread.cleanUp(fault.clear());
-  return { ...fault, clear, [Symbol.asyncDispose]: clear };
+  const optional = async (): Promise<void> => void (await fault.optional());
+  return { ...fault, clear, optional, [Symbol.asyncDispose]: clear };
 }
 
 /**

@@ -19,7 +19,7 @@ it('a remote caller can run only the declared operations, and none on a closed m
 });
 
 it('objects from startEtcdInThread expose only their documented properties', async () => {
-  await using etcd = await built.startEtcdInThread();
+  await using etcd = await built.startEtcdInThread({ unhitFaults: 'ignore' });
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
     'advance caFile callLog calls checkpoint client clientUrls close connectOptions crash diff ' +
@@ -27,7 +27,7 @@ it('objects from startEtcdInThread expose only their documented properties', asy
       'serverLog stop waitForCall',
     'blackHole callLog calls client clientUrls close cut delay expireLeases fail heal hold name ' +
       'silenceConnections waitForCall',
-    'clear hits',
+    'clear hits optional',
   ]);
 });
 

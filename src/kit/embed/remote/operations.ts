@@ -124,10 +124,14 @@ const serverLog = {
   returns: ['log', allOf({ lines: TEXTS, dropped: COUNT })],
 } as const;
 const testBounds = {
+  beginCleanup: {
+    summary: "Heal at the end of a test's body, so that its cleanup meets no fault and hits none",
+  },
   beginTest: { summary: 'Note that a test begins on a store or cluster that tests share' },
   endTest: { summary: 'Note that the test has ended, so that the leases it left cause no warning' },
 } as const;
 const close = { summary: 'Close the store, cluster or link' } as const;
+const optional = { summary: 'Let the test pass even if this fault has no hit' } as const;
 const params = { name: NAME } as const;
 const callControls = {
   fail: { summary: 'Make the next calls fail', params: { fault: CALL_FAULT }, creates: 'fault' },
@@ -270,10 +274,12 @@ export const OPERATIONS = {
   },
   fault: {
     hits: {},
+    optional,
     clear: { summary: 'Clear this fault' },
   },
   hold: {
     hits: {},
+    optional,
     reached: {
       summary: 'Wait until a call is held',
       params: { options: HOLD_WAIT },

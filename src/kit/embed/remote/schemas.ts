@@ -7,14 +7,13 @@ import { ORDER_SEED_MAX } from '../../../config/order-seed.ts';
 import type { LinkFault } from '../cluster.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ExpireOptions } from '../leases/expiry.ts';
-import type { EtcdOptions } from '../options.ts';
+import { type EtcdOptions, VERDICTS } from '../options.ts';
 
 export type JsonType = 'string' | 'number' | 'integer' | 'boolean' | 'object' | 'array' | 'null';
 
 export interface Schema {
   readonly type: JsonType | readonly JsonType[];
   readonly description?: string;
-  readonly default?: boolean;
   readonly enum?: readonly (string | null)[];
   readonly examples?: readonly string[];
   readonly minimum?: number;
@@ -113,11 +112,20 @@ export const OPTIONS = fields({
   seed: about(KEYS, 'the initial keys'),
   behaveAs: about(
     { type: 'string', enum: BEHAVIORS },
-    "with 3.7, clients meet etcd's errors and election timing; default etcd-node",
+    "with 3.7, clients meet etcd's errors and election timing; default 3.7",
   ),
   orderSeed: about(
     { ...COUNT, maximum: ORDER_SEED_MAX },
-    'with behaveAs 3.7, the seed for the orders that etcd does not promise; default random',
+    'the seed for the orders that etcd does not promise; default random',
+  ),
+  downtime: about(DURATION, 'how long restart keeps a member away; default as long as etcd takes'),
+  unhitFaults: about(
+    { type: 'string', enum: VERDICTS },
+    'whether closing and reset fail if a fault has tested nothing; default fail',
+  ),
+  skippedOutages: about(
+    { type: 'string', enum: VERDICTS },
+    'whether they fail if an outage has passed in manual time beside a client; default fail',
   ),
   time: about(
     { type: 'string', enum: ['real', 'manual'] },
@@ -161,11 +169,6 @@ export const OPTIONS = fields({
 
 export const LINK_OPTIONS = fields({
   name: { type: 'string', description: 'its name in the call log' },
-  isAdvertised: {
-    type: 'boolean',
-    default: true,
-    description: "whether the member list names the link's URLs to its clients",
-  },
 });
 
 export const EXPIRE_OPTIONS = fields({

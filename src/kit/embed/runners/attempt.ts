@@ -29,11 +29,11 @@ export class Attempt<Running extends Started<Etcd | EtcdCluster>> {
     printFailure(this.started.logs(), this.#name, failure);
   }
 
-  /** Rejects if the test has not failed, and a fault was never hit. */
+  /** Rejects if the test has not failed, and a fault has tested nothing. */
   async check(): Promise<void> {
     if (this.#hasFailed) return;
     try {
-      await attributedTo(this.#origin, () => this.started?.checkFaults(this.#name));
+      await attributedTo(this.#origin, () => this.started?.checkFaults());
     } catch (error) {
       this.report(error);
       throw error;

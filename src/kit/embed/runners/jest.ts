@@ -23,12 +23,20 @@ interface NativeTest extends Register, Record<Modifier, NativeTest> {
   todo(...args: unknown[]): void;
 }
 
-interface Globals extends Partial<Record<'beforeEach' | 'afterEach' | 'afterAll', Hook>> {
+interface Globals
+  extends Partial<Record<'beforeAll' | 'beforeEach' | 'afterEach' | 'afterAll', Hook>> {
   readonly test: NativeTest;
 }
 
-/** The part of jest-circus's state that describes the running test. */
+/** A `describe` block, or a test, which has neither hooks nor children. */
+interface Block {
+  readonly hooks?: unknown[];
+  readonly children?: readonly Block[];
+}
+
+/** The part of jest-circus's state that describes the running test, and the block being declared. */
 interface CircusState {
+  readonly currentDescribeBlock?: Block;
   readonly currentlyRunningTest?: {
     readonly name: string;
     readonly concurrent?: boolean;
@@ -61,6 +69,7 @@ export function jestHooks(suite: Suite): void {
       failure: () => test.errors.flat().find(Boolean),
     });
   });
+  afterEachBody(() => suite.endBody());
   globals().afterEach?.(() => suite.check());
   globals().afterAll?.(() => suite.close());
 }
@@ -69,12 +78,30 @@ export function jestHooks(suite: Suite): void {
  * Jest tells a hook neither its test nor that test's outcome. It passes this state only to custom
  * environments, but also keeps it in a global property. Without that, `jestHooks` fails each test.
  */
-function runningTest(): CircusState['currentlyRunningTest'] {
+function circusState(): CircusState | undefined {
   const key = Object.getOwnPropertySymbols(globalThis).find(
     ({ description }) => description === 'JEST_STATE_SYMBOL',
   );
-  const state: CircusState | undefined = key && Reflect.get(globalThis, key);
-  return state?.currentlyRunningTest;
+  return key && Reflect.get(globalThis, key);
+}
+
+function runningTest(): CircusState['currentlyRunningTest'] {
+  return circusState()?.currentlyRunningTest;
+}
+
+/**
+ * Runs `fn` before all `afterEach` hooks of the current block's tests, and perhaps again. Jest begins
+ * with the innermost block, so the hook goes to the front of each, once all have been declared.
+ */
+function afterEachBody(fn: () => void): void {
+  globals().afterEach?.(fn);
+  const outer = circusState()?.currentDescribeBlock;
+  const hook = outer?.hooks?.at(-1);
+  const putFirst = ({ hooks, children = [] }: Block = {}): void => {
+    hooks?.unshift(hook);
+    children.forEach(putFirst);
+  };
+  globals().beforeAll?.(() => putFirst(outer));
 }
 
 function globals(): Globals {
@@ -109,6 +136,7 @@ function nativeTest(modifiers: Modifiers): NativeTest {
 
 function inSequence(start: Start, test: Declaration): Callback {
   globals().beforeEach?.(closeCurrent);
+  afterEachBody(() => current?.endBody());
   globals().afterAll?.(closeCurrent);
   return async (...row) => {
     await closeCurrent();

@@ -1,5 +1,6 @@
 /** Adds fixtures to the `test` of `node:test`, or to a suite. */
 
+import { createHook } from 'node:async_hooks';
 import * as native from 'node:test';
 import { compileFunction } from 'node:vm';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
@@ -60,6 +61,7 @@ export function nodeHooks(suite: Suite): void {
         return error?.cause ?? error ?? undefined;
       },
     });
+    onBodyEnd(context, () => suite.endBody());
   });
   native.afterEach((context) => {
     if (context !== owner) return;
@@ -71,6 +73,25 @@ export function nodeHooks(suite: Suite): void {
   native.after(() => suite.close());
 }
 
+/**
+ * Calls `fn` when the test's body has passed, failed or timed out. Node runs the hooks of inner
+ * suites first, and has no event for that moment. So this looks at the test's outcome before each
+ * asynchronous callback, and `fn` runs before the hooks can do any I/O.
+ */
+function onBodyEnd(context: native.TestContext, fn: () => void): void {
+  const end = (): void => {
+    watcher.disable();
+    context.signal.removeEventListener('abort', end);
+    void Promise.resolve().then(fn);
+  };
+  const watcher = createHook({
+    before(): void {
+      if (Reflect.get(context, 'passed') || Reflect.get(context, 'error')) end();
+    },
+  }).enable();
+  context.signal.addEventListener('abort', end);
+}
+
 async function execute(
   start: Start,
   test: Declaration,
@@ -78,6 +99,7 @@ async function execute(
 ): Promise<void> {
   const run = new TestRun(start, test, context);
   runs.set(context, run);
+  onBodyEnd(context, () => run.endBody());
   const close = (): Promise<void> => run.close(Reflect.get(context, 'error'));
   // etcd must close after the test's own `after` hooks, which run in the order of registration. So
   // `close` is registered only once the test has finished or timed out.

@@ -54,8 +54,12 @@ export class TestRun {
     const { body, etcdOptions } = this.#test;
     const running = await this.#attempt.starting;
     try {
-      for (const hook of setUps) await this.#call(hook, running.fixtures);
-      await this.#call(body, ...row, running.fixtures);
+      try {
+        for (const hook of setUps) await this.#call(hook, running.fixtures);
+        await this.#call(body, ...row, running.fixtures);
+      } finally {
+        running.endBody();
+      }
       await this.#attempt.check();
       this.#isFinished = true;
     } catch (error) {
@@ -63,8 +67,13 @@ export class TestRun {
       throw error;
     } finally {
       // Close an on-disk etcd now, because the runner's hooks may read or delete its directory.
-      if (!planOf(etcdOptions).isInMemory && setUps.length === 0) await running.etcd.close();
+      if (!planOf(etcdOptions).isInMemory && setUps.length === 0) await running.close();
     }
+  }
+
+  /** Heals etcd after a body that has timed out, and so has not returned. */
+  endBody(): void {
+    this.#attempt.started?.endBody();
   }
 
   /** Runs an `afterEach` hook, unless etcd could not start. */
@@ -81,11 +90,12 @@ export class TestRun {
 
   /** Closes etcd. `failure` is the test's error, if the runner exposes it. */
   async close(failure?: unknown): Promise<void> {
-    await (await this.#end(failure))?.etcd.close();
+    await (await this.#end(failure))?.close();
   }
 
   async #end(failure?: unknown): Promise<Running<unknown> | undefined> {
     const running = await this.#attempt.settled();
+    running?.endBody();
     if (failure || !this.#isFinished) this.#attempt.report(failure ?? 'it did not finish');
     return running;
   }
