@@ -469,7 +469,7 @@ describe('/downgrade/enabled', () => {
 describe('a peer request', () => {
   it('is refused if too many are forwarded, and other calls leave room for renewals', async () => {
     const around = () => new Promise<never>(() => {});
-    const limited = new PeerClient({ clock: systemClock, around, forwardsMax: 4 });
+    const limited = new PeerClient({ clock: systemClock, around, forwardsMax: () => 4 });
     const outcome = (call: Promise<unknown>) =>
       Promise.race([call.catch((error: unknown) => error), setImmediate('sent')]);
     const promote = () => outcome(limited.promote(node.url, ID, null, never));

@@ -254,7 +254,7 @@ describe('the connection limit', () => {
 
   async function limited(max: number): Promise<void> {
     await listener.close();
-    listener = await listen('http://127.0.0.1:0', { limit: new ConnectionLimit(max) });
+    listener = await listen('http://127.0.0.1:0', { limit: new ConnectionLimit(() => max) });
     listener.serve(handlers());
   }
 
@@ -286,10 +286,18 @@ describe('the connection limit', () => {
 
   it('reserves file descriptors for the WAL and the backend', () => {
     expect(clientConnectionsMax(1024)).toBe(512);
-    expect([1024, 10_000, 1_000_000].map(peerConnectionsMax)).toEqual([1000, 2500, 20_000]);
-    expect(clientConnectionsMax(10_000)).toBe(7500 - limits.descriptorsReserved);
+    expect(clientConnectionsMax(10_000)).toBe(10_000 - 2048);
     expect(clientConnectionsMax(1_000_000)).toBe(limits.connectionsMax);
     expect(clientConnectionsMax(null)).toBe(limits.connectionsMax);
+  });
+
+  it('lends peers the descriptors that clients do not use, up to a quarter', () => {
+    const idle = [1024, 10_000, 1_000_000].map((all) => peerConnectionsMax(all, 0));
+    expect(idle).toEqual([1000, 2500, 20_000]);
+    expect([7000, 7952].map((clients) => peerConnectionsMax(10_000, clients))).toEqual([
+      1952, 1000,
+    ]);
+    expect(clientConnectionsMax(10_000, 1952)).toBe(7000);
   });
 });
 
