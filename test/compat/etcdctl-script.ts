@@ -129,7 +129,8 @@ export const SCRIPT: Readonly<Record<string, readonly CtlLine[]>> = {
       'endpoint hashkv --cluster',
     ]),
     ...inAll(['alarm list', 'alarm disarm', 'defrag', 'defrag --cluster']),
-    ...lines(['endpoint hashkv --rev=3', 'endpoint hashkv --rev=99999', 'member list --hex']),
+    // Only etcd keeps the hashes of the compactions above (docs/reference/compat.md, S22).
+    ...lines(['endpoint hashkv --rev=7', 'endpoint hashkv --rev=99999', 'member list --hex']),
     ...lines(['member list --hex -w json', 'member list --hex -w fields', 'endpoint']),
     ...inAll(['member remove 123', 'member update 123 --peer-urls=http://127.0.0.1:1']),
     ...lines(['member promote 123', 'member remove xyz', 'member add', 'member add x']),

@@ -286,7 +286,7 @@ describe('the connection limit', () => {
 
   it('reserves file descriptors for the WAL and the backend', () => {
     expect(clientConnectionsMax(1024)).toBe(512);
-    expect(clientConnectionsMax(10_000)).toBe(10_000 - 2048);
+    expect(clientConnectionsMax(10_000)).toBe(9000 - limits.descriptorsReserved);
     expect(clientConnectionsMax(1_000_000)).toBe(limits.connectionsMax);
     expect(clientConnectionsMax(null)).toBe(limits.connectionsMax);
   });
