@@ -94,7 +94,7 @@ describe.runIf(isCurrent).concurrent('the check', { timeout: LAB_MS_MAX }, () =>
       { 'writes-resume': 'failed', 'replicas-rejoin': 'passed' },
       { 'writes-resume': 'passed', 'replicas-rejoin': 'failed' },
     ]);
-    expect(output).toMatch(/stayed read-write.*could not find previous WAL record/s);
+    expect(output).toMatch(/stayed read-write.*did not rejoin.*what it needed had been removed/s);
     const [advice] = run.result.advice;
     expect(advice, output).toMatchObject({
       recommendedFor: ['patroni-hang', 'partition'],
