@@ -62,6 +62,8 @@ describe('a single member that has nothing to repair from', () => {
     const node = await restored();
     damage(node, OLD);
     await node.start();
+    // The compaction does not read the value, so a client has to find the damage.
+    await expect(node.etcd.client.get('a', { revision: 2, timeoutMs: 2000 })).rejects.toThrow();
     await node.etcd.client.rpc.compact({ revision: 4, physical: true });
     await expect.poll(() => node.lines.join()).toContain('no longer needed');
     expect(await node.get('/health')).toContain('"true"');
