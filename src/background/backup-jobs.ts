@@ -31,8 +31,7 @@ export interface Job {
 
 /** The child's response. Failures are plain data, because IPC does not keep an error's class. */
 type JobResult =
-  | boolean
-  | { readonly reason: string; readonly damaged?: string; readonly lost?: LostValue };
+  boolean | { readonly reason: string; readonly damaged?: string; readonly lost?: LostValue };
 
 /** A backup pauses for this many times as long as it worked, to leave CPU and disk to clients. */
 const REST_PER_WORK = 3;

@@ -118,7 +118,7 @@ export class DataCheck {
     await new Promise<void>((resolve) => {
       this.#admitClients = resolve;
       replica.stopping.addEventListener('abort', () => resolve());
-      boundary.run('data comparison', () => this.tick());
+      void boundary.run('data comparison', () => this.tick());
     });
   }
 

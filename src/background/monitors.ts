@@ -140,7 +140,7 @@ function corruptionCheck(
     raiseAlarm(id) {
       const alarm = { action: AlarmAction.ACTIVATE, memberId: id, alarm: AlarmType.CORRUPT };
       // etcd: a failed proposal is ignored, since the next check raises the alarm again.
-      boundary.run('corruption alarm', () =>
+      void boundary.run('corruption alarm', () =>
         replica.propose('alarm', alarm).catch(expectEtcdError),
       );
     },

@@ -33,7 +33,7 @@ describe('an unexpected exception', () => {
   it('fails only the task that threw or rejected', async () => {
     expect(boundary.run('work', () => 1)).toBe(1);
     expect(boundary.run('work', throwBug)).toBeNull();
-    boundary.run('work', () => Promise.reject(errors.stopped));
+    void boundary.run('work', () => Promise.reject(errors.stopped));
     await settle();
     expect(takeUnexpected()).toEqual([bug, errors.stopped]);
   });

@@ -6,15 +6,7 @@
 import type { Reader, Writer } from './wire.ts';
 
 type FieldKind =
-  | 'int64'
-  | 'uint64'
-  | 'int32'
-  | 'uint32'
-  | 'bool'
-  | 'string'
-  | 'bytes'
-  | 'enum'
-  | 'message';
+  'int64' | 'uint64' | 'int32' | 'uint32' | 'bool' | 'string' | 'bytes' | 'enum' | 'message';
 
 export interface FieldSchema {
   readonly number: number;

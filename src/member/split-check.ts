@@ -42,7 +42,7 @@ export async function checkForSplit(deps: SplitCheckDeps): Promise<void> {
   if (config.extSkipDataCheck || !listsOthers(config) || !hasAlwaysBeenAlone(deps)) return;
   const verdict = await verdictNow(deps);
   if (verdict !== null) return replica.walGuard.stop(verdict);
-  boundary.run('split check', () => keepChecking(deps));
+  void boundary.run('split check', () => keepChecking(deps));
   if (listedPeerUrls(config).length === 0) return;
   log.warn('this member is a cluster of its own, although --initial-cluster lists others', {
     'initial-cluster': config.initialCluster,

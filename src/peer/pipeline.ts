@@ -64,7 +64,7 @@ export class Pipeline {
 
   /** Posts a message beside those from the queue. `done` is not called after `close`. */
   postNow(message: Message, done: (hasArrived: boolean) => void): void {
-    this.#context.boundary.run('peers', async () => {
+    void this.#context.boundary.run('peers', async () => {
       let hasArrived = false;
       try {
         hasArrived = await this.#post(message);
@@ -88,7 +88,7 @@ export class Pipeline {
         this.#posts--;
         this.#drainQueue();
       };
-      this.#context.boundary.run('peers', () => this.#post(message).finally(done));
+      void this.#context.boundary.run('peers', () => this.#post(message).finally(done));
     }
   }
 

@@ -69,7 +69,7 @@ export class Prober {
     const done = (): void => {
       this.#isProbing = false;
     };
-    this.#context.boundary.run('peers', () => this.#probe().finally(done));
+    void this.#context.boundary.run('peers', () => this.#probe().finally(done));
   }
 
   close(): void {
@@ -103,7 +103,7 @@ export class Prober {
    */
   #requestShared(url: string): Promise<PeerResponse> {
     const keepSpare = (): void => {
-      this.#context.boundary.run('peers', () => this.#request(url, 'kept').catch(reasonOf));
+      void this.#context.boundary.run('peers', () => this.#request(url, 'kept').catch(reasonOf));
     };
     return this.#request(url, 'kept', this.#roundTripMs > FAR_MS ? keepSpare : undefined);
   }

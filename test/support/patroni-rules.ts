@@ -58,12 +58,7 @@ const authOf = (password: string) => ({ 'restapi.authentication': { username: 'a
 
 /** What a sound cluster does, and a defect prevents. */
 export type Ability =
-  | 'follows'
-  | 'takesWrites'
-  | 'rewinds'
-  | 'outlastsEtcd'
-  | 'hasSlot'
-  | 'keepsCommits';
+  'follows' | 'takesWrites' | 'rewinds' | 'outlastsEtcd' | 'hasSlot' | 'keepsCommits';
 
 type Cases = readonly (Change & { prevents: Ability })[];
 

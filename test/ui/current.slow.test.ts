@@ -28,7 +28,6 @@ function expectRows(page: Page, rows: readonly unknown[]): Promise<void> {
 }
 
 function rendered(element: Locator): Promise<string> {
-  // biome-ignore lint/performance/useDomNodeTextContent: only this shows what CSS does to spaces.
   return element.innerText();
 }
 

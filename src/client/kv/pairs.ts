@@ -17,9 +17,7 @@ export type Text = string | Uint8Array;
  * `RangeError`.
  */
 export type Target =
-  | Text
-  | { readonly prefix: Text }
-  | { readonly from: Text; readonly to?: Text | undefined };
+  Text | { readonly prefix: Text } | { readonly from: Text; readonly to?: Text | undefined };
 
 /** A key with its value and metadata. */
 export interface KeyValue {

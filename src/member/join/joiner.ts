@@ -189,9 +189,9 @@ export class Joiner implements SelfJoin {
     }
     const deps = { ...this.#deps, signal: replica.stopping };
     const endpoints = this.#openEndpoints(deps.signal);
-    boundary.run('join check', () => keepCheckingEndpoints(deps, endpoints, replica));
+    void boundary.run('join check', () => keepCheckingEndpoints(deps, endpoints, replica));
     if (config.extSkipDataCheck || !(await hasMarker(markers, 'founded'))) return;
-    boundary.run('founding check', () => stopBesideEarlierCluster(deps, replica));
+    void boundary.run('founding check', () => stopBesideEarlierCluster(deps, replica));
   }
 
   readonly called = (call: Call): void => this.#callers.note(call);

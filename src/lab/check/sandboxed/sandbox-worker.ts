@@ -33,8 +33,7 @@ export type Request =
 export type Reply = { readonly outcome?: Outcome; readonly refusals?: readonly Reading[] };
 
 export type Response =
-  | Reply
-  | { readonly kind: 'NotFormed' | 'NoSandbox' | 'Error'; readonly message: string };
+  Reply | { readonly kind: 'NotFormed' | 'NoSandbox' | 'Error'; readonly message: string };
 
 /** The message of a program that failed, without its long command line. */
 const causeOf = (error: unknown): string =>
