@@ -122,7 +122,7 @@ describe('auto-compaction', () => {
   });
 });
 
-describe('the auto-compactor', () => {
+describe('with late or early ticks, the auto-compactor', () => {
   it('keeps its schedule if tick() is called more often than its check interval', async () => {
     const story = recorded.find(({ name }) => name === '5 seconds') as Recorded;
     const world = worldOf(story);

@@ -583,7 +583,7 @@ describe('the sizes of keys', () => {
   });
 });
 
-describe('an incremental range read', () => {
+describe('an incremental read of all keys', () => {
   const all = readOptions(k('a'), FROM_KEY);
 
   it.each<[Partial<ReadOptions>, number]>([

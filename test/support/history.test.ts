@@ -333,7 +333,7 @@ describe('the history checker rejects a response', () => {
   });
 });
 
-describe('the history checker', () => {
+describe('for deletions and watchers, the history checker', () => {
   const log = [wrote(2, 'a', 'v1'), wrote(3, 'b', 'v2'), wrote(4, 'a', 'v3'), deleted(5, 'a')];
   const operations = [
     op(put('a', 'v1'), ok(2)),
