@@ -89,11 +89,12 @@ groups:
           summary: "{{ $labels.instance }} serves a rebuilt backend that it could not verify"
           action: Compare it with a peer (endpoint hashkv --cluster) or a backup, then restart it.
       - alert: EtcdCertificateExpiring
+        # Scrape /proxy/metrics of a grpc-proxy, because its /metrics are those of a member.
         expr: etcd_ext_certificate_expiry_timestamp_seconds{job=~".*etcd.*"} - time() < 30 * 86400
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.common_name }} in {{ $labels.file }} of {{ $labels.instance }} expires within 30 days"
-          action: Renew it, or remove a CA that is no longer needed. The member reloads the file.
+          action: Renew it, or remove a CA that is no longer needed. Then restart a grpc-proxy that has it as --cert or --cacert.
       - alert: EtcdBackupTooOld
         # Members without --ext-backup-dir have neither series. A backup dated in the future has no known age.
         expr: >-

@@ -92,6 +92,15 @@ function serverHistograms(make: Families) {
   };
 }
 
+/** `grpc-proxy` has this gauge too. */
+export function certificateExpiryGauge(make: Families) {
+  return make.gaugeVec(
+    'etcd_ext_certificate_expiry_timestamp_seconds',
+    'When each certificate and CA in use expires.',
+    ['common_name', 'file', 'position'],
+  );
+}
+
 function serverLabelled(make: Families) {
   return {
     applyDurationSeconds: make.histogramVec(
@@ -124,11 +133,7 @@ function serverLabelled(make: Families) {
       'The total number of streams and connections reset because the client did not read them.',
       ['reason'],
     ),
-    certificateExpiry: make.gaugeVec(
-      'etcd_ext_certificate_expiry_timestamp_seconds',
-      "When each certificate and CA in the member's TLS files expires.",
-      ['common_name', 'file', 'position'],
-    ),
+    certificateExpiry: certificateExpiryGauge(make),
     droppedLogLines: make.counterVec(
       'etcd_ext_log_lines_dropped_total',
       'The total number of lines of the server or audit log that could not be written.',

@@ -4,8 +4,10 @@ import http from 'node:http';
 import https from 'node:https';
 import { text } from 'node:stream/consumers';
 import type { TlsOptions } from '../../client/runtime.ts';
+import type { CertificateExpiry } from '../../member/observation/certificates.ts';
 import { Families } from '../../metrics/instruments.ts';
 import { CONTENT_TYPE, renderFamilies } from '../../metrics/prom-registry.ts';
+import { certificateExpiryGauge } from '../../metrics/server-families.ts';
 import { type PageRequest, pageRefusal, pageRulesOf } from '../../server/http/web-pages.ts';
 import { verifyingAgent } from '../../tls/dial.ts';
 import { Batcher } from './batcher.ts';
@@ -30,6 +32,7 @@ export function monitoring(
   upstream: Upstream,
   services: Services,
   tls: TlsOptions | undefined,
+  certificates: CertificateExpiry,
 ): Monitor {
   const batcher = new Batcher<Page>();
   const rules = pageRulesOf({});
@@ -44,7 +47,7 @@ export function monitoring(
       case '/metrics':
         return batcher.run('metrics', () => memberMetrics(upstream, tls));
       case '/proxy/metrics':
-        return ownMetrics(services);
+        return ownMetrics(services, certificates);
       default:
         return { status: 404, type: TEXT, body: '404 page not found\n' };
     }
@@ -79,7 +82,7 @@ async function memberMetrics({ connection }: Upstream, tls: TlsOptions | undefin
   }
 }
 
-function ownMetrics({ cache, groups }: Services): Promise<Page> {
+function ownMetrics({ cache, groups }: Services, certificates: CertificateExpiry): Promise<Page> {
   const families = new Families();
   const gauge = (name: string, help: string, value: number): void =>
     families.gauge(`etcd_grpc_proxy_${name}`, help).set(value);
@@ -90,6 +93,7 @@ function ownMetrics({ cache, groups }: Services): Promise<Page> {
   families
     .counter('etcd_grpc_proxy_events_coalescing_total', 'Upstream events saved.')
     .inc(groups.eventsCoalesced);
+  certificates.setGauge(certificateExpiryGauge(families));
   return renderFamilies(families).then(
     (body) => ({ status: 200, type: CONTENT_TYPE, body }),
     (error) => ({ status: 500, type: TEXT, body: `cannot render the metrics: ${error}\n` }),

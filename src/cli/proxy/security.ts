@@ -7,6 +7,10 @@ import type { TlsOptions } from '../../client/runtime.ts';
 import { configFromOptions } from '../../config/options.ts';
 import { normalizePem } from '../../config/pem.ts';
 import type { Log } from '../../log/log.ts';
+import {
+  type CertificateExpiry,
+  observeCertificates,
+} from '../../member/observation/certificates.ts';
 import { openSecurity } from '../../member/security.ts';
 import { commonNameOf } from '../../tls/certificate.ts';
 import { unknownSuite } from '../../tls/cipher-suites.ts';
@@ -14,6 +18,16 @@ import { TlsError } from '../../tls/material.ts';
 import type { ServerTls } from '../../tls/server-tls.ts';
 import { contextOf } from '../commands/certificates.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
+
+/** Only the listener reloads its files. */
+export function certificatesOf({ flag }: Call, log: Log): CertificateExpiry {
+  const filesOf = (...names: string[]): string[] => names.map(flag).filter((path) => path !== '');
+  return observeCertificates(
+    log,
+    filesOf('cert-file', 'trusted-ca-file'),
+    filesOf('cert', 'cacert'),
+  );
+}
 
 export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undefined {
   const files = { cert: flag('cert'), key: flag('key'), cacert: flag('cacert') };

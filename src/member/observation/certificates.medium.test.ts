@@ -3,7 +3,6 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../../test/support/certificates.ts';
 import { startEtcd } from '../../../test/support/kit.ts';
 import { silentLog } from '../../log/log.ts';
-import { createMetrics } from '../../metrics/metrics.ts';
 import * as certificate from '../../tls/certificate.ts';
 import { observeCertificates } from './certificates.ts';
 
@@ -32,16 +31,9 @@ it('the metrics follow each certificate and CA through a renewal and a missing f
 });
 
 it('the log warns once a day in the last 30 days, and after them', () => {
-  const metrics = createMetrics({
-    serverVersion: '',
-    features: [],
-    grpcMethods: [],
-    extensive: false,
-  });
-  onTestFinished(() => metrics.close());
   const warn = vi.fn();
   const log = Object.assign(Object.create(silentLog()), { warn });
-  const check = observeCertificates([lasting(40).certFile, authority.certFile], metrics, log);
+  const { check } = observeCertificates(log, [lasting(40).certFile, authority.certFile]);
   const now = vi.spyOn(certificate, 'realTimeMs');
   onTestFinished(() => now.mockRestore());
   const warningsAfter = (days: number) => {

@@ -1,8 +1,8 @@
-/** Reports when the certificates and CAs in a member's TLS files expire. */
+/** Reports when the certificates and CAs in the TLS files of a member or proxy expire. */
 
 import { readPem } from '../../config/pem.ts';
 import type { Log } from '../../log/log.ts';
-import type { Metrics } from '../../metrics/metrics.ts';
+import type { certificateExpiryGauge } from '../../metrics/server-families.ts';
 import { realTimeMs } from '../../tls/certificate.ts';
 import { FileBacked, TlsError } from '../../tls/material.ts';
 import type { ParsedCertificate } from '../../tls/parsed-certificate.ts';
@@ -11,13 +11,24 @@ import { certificatesIn, Trust } from '../../tls/trust.ts';
 const DAY_MS = 86_400_000;
 const NOTICE_MS = 30 * DAY_MS;
 
-/** Sets the gauges on each scrape. Returns a check that warns at most once a day. */
+export interface CertificateExpiry {
+  readonly setGauge: (gauge: ReturnType<typeof certificateExpiryGauge>) => void;
+  /** Warns at most once a day. */
+  readonly check: () => void;
+}
+
+/** The program follows changes of the `reloaded` files, and uses the `fixed` ones as they are now. */
 export function observeCertificates(
-  files: readonly string[],
-  metrics: Metrics,
   log: Log,
-): () => void {
-  const readers = files.map((file) => ({ file, read: readerOf(file) }));
+  reloaded: readonly string[],
+  fixed: readonly string[] = [],
+): CertificateExpiry {
+  // A file of both kinds counts as fixed, since its first certificates stay in use.
+  const readers = [...new Set([...reloaded, ...fixed])].map((file) => {
+    const read = readerOf(file);
+    const first = fixed.includes(file) ? read() : null;
+    return { file, read: () => first ?? read() };
+  });
   const current = () =>
     readers.flatMap(({ file, read }) =>
       read().map(({ commonName, notAfter }, i) => ({
@@ -25,14 +36,12 @@ export function observeCertificates(
         notAfter,
       })),
     );
-  const { certificateExpiry } = metrics.server;
-  metrics.onScrape(() => {
-    certificateExpiry.clear();
-    for (const { labels, notAfter } of current())
-      certificateExpiry.with(labels).set(notAfter / 1000);
-  });
+  const setGauge: CertificateExpiry['setGauge'] = (gauge) => {
+    gauge.clear();
+    for (const { labels, notAfter } of current()) gauge.with(labels).set(notAfter / 1000);
+  };
   let warnedMs = Number.NEGATIVE_INFINITY;
-  return () => {
+  const check = (): void => {
     const nowMs = realTimeMs();
     if (nowMs - warnedMs < DAY_MS) return;
     for (const { labels, notAfter } of current()) {
@@ -45,6 +54,7 @@ export function observeCertificates(
       });
     }
   };
+  return { setGauge, check };
 }
 
 /** While a file is unreadable or has no certificate, its previous ones are reported. */

@@ -106,7 +106,9 @@ export class Observation {
     this.maintenance = guard(maintenanceObserver(metrics));
     this.watch = guard(watchObserver(metrics));
     this.tracer = openTracer(config, log, boundary);
-    this.checkCertificates = observeCertificates(certificateFiles, metrics, log);
+    const certificates = observeCertificates(log, certificateFiles);
+    this.checkCertificates = certificates.check;
+    metrics.onScrape(() => certificates.setGauge(metrics.server.certificateExpiry));
     const path = `${effective(config).memberDir}/snap/db`;
     this.defragmentation = guard(defragmentationObserver(metrics, log, path));
     metrics.server.quotaBackendBytes.set(shownQuota(config));
