@@ -1,8 +1,10 @@
 // etcdctl's extensions and deliberate differences. test/compat compares the rest with etcd's.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { runCommand } from '../../../test/support/command.ts';
 import { startCluster, startEtcd } from '../../../test/support/kit.ts';
 import { must } from '../../base/assert.ts';
@@ -242,3 +244,54 @@ it('make-mirror copies more data than fits in one request, and reads only keys u
   await source.client.put('big/last', '');
   expect((await mirror).code).toBe(1);
 }, 60_000);
+
+describe('make-mirror and keys with a lease:', () => {
+  const KEYS = { lock: 'me', plain: 'v', session: 's' };
+  const urlOf = (etcd: { clientUrls: readonly string[] }) => String(etcd.clientUrls[0]);
+
+  it.each([[[]], [['--rev=4']]])(
+    'they expire once it has stopped (flags: %j)',
+    async (flags) => {
+      await using source = await startEtcd();
+      await using target = await startEtcd({ time: 'manual' });
+      await source.client.put('lock', 'me', { lease: await source.client.lease(10) });
+      await source.client.put('early', 'v');
+      const args = [
+        'dist/etcdctl.js',
+        'make-mirror',
+        urlOf(target),
+        `--endpoints=${urlOf(source)}`,
+      ];
+      const mirror = spawn(process.execPath, [...args, ...flags], { stdio: 'ignore' });
+      onTestFinished(() => void mirror.kill());
+      await source.waitForCall({ method: 'watch', timeout: '20s' });
+      await source.client.put('session', 's', { lease: await source.client.lease(600) });
+      await source.client.put('plain', 'v');
+      // A start at a later revision takes over only those earlier keys that would expire.
+      const early = flags.length === 0 ? { early: 'v' } : {};
+      await expect.poll(() => target.dump(), WAIT).toEqual({ ...KEYS, ...early });
+      mirror.kill();
+      await once(mirror, 'exit');
+      await target.advance('55s');
+      expect(await target.dump()).toEqual({ ...KEYS, ...early });
+      await target.advance('10s');
+      expect(await target.dump()).toEqual({ plain: 'v', session: 's', ...early });
+      await target.advance('10m');
+      expect(await target.dump()).toEqual({ plain: 'v', ...early });
+    },
+    60_000,
+  );
+
+  it('it renews their lease at the destination, and fails if that is lost', async () => {
+    await using source = await startEtcd();
+    await using target = await startEtcd();
+    await source.client.put('lock', 'me', { lease: await source.client.lease(10) });
+    const mirror = run('make-mirror', urlOf(target), `--endpoints=${urlOf(source)}`);
+    await source.waitForCall({ method: 'watch', timeout: '20s' });
+    await target.expireLeases({ key: 'lock' });
+    expect(await mirror).toMatchObject({
+      code: 1,
+      err: expect.stringContaining('the destination may have lost the keys of a lease'),
+    });
+  }, 60_000);
+});

@@ -1,8 +1,10 @@
 /** `make-mirror`: copies a prefix to another cluster, then watches it and replays every change. */
 
 import { errors } from '../../base/errors.ts';
+import type { LeaseId } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
-import { keyOf, rangeOf } from '../../client/kv/pairs.ts';
+import type { Lease } from '../../client/concurrency/lease.ts';
+import { type KeyValue, keyOf, rangeOf } from '../../client/kv/pairs.ts';
 import { type Operation, op } from '../../client/kv/txn.ts';
 import { cancellationOf, eventOf } from '../../client/watch/events.ts';
 import { WatchQueue } from '../../client/watch/watch-queue.ts';
@@ -77,7 +79,7 @@ export const makeMirrorCommand: Command = {
           '`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one',
         );
       }
-      const mirror = new Mirror(call, destination);
+      const mirror = new Mirror(call, destination, new Leases(cluster.client(), destination));
       const stop = systemClock.every(REPORT_INTERVAL_MS, () => call.out(`${mirror.written}\n`));
       try {
         await copy(cluster, mirror);
@@ -105,29 +107,73 @@ async function destinationOf(cluster: Cluster, endpoint: string): Promise<EtcdCl
   return cluster.clientOf(cluster.connectTo(endpoint, { ...login, tls }));
 }
 
+/** The mirror survives an outage of the destination of about this length. */
+const TTL_MIN = 60;
+/** Limit: the leases of the source whose TTL is remembered. */
+const KNOWN_MAX = 100_000;
+
+/**
+ * Makes keys with a lease expire at the destination once the mirror has stopped. Until then, the
+ * watch reports each expiry as a deletion, so all keys with the same TTL can share a lease.
+ */
+class Leases {
+  readonly lost = new AbortController();
+  readonly #source: EtcdClient;
+  readonly #destination: EtcdClient;
+  readonly #bySourceId = new Map<bigint, Lease>();
+  readonly #byTtl = new Map<number, Lease>();
+
+  constructor(source: EtcdClient, destination: EtcdClient) {
+    this.#source = source;
+    this.#destination = destination;
+  }
+
+  /** Returns the lease at the destination for the keys of the source's lease `id`. */
+  async of(id: bigint): Promise<Lease> {
+    const known = this.#bySourceId.get(id);
+    if (known !== undefined) return known;
+    const { grantedTtl } = await this.#source.rpc.leaseTimeToLive({ id: id as LeaseId });
+    const ttl = Math.max(TTL_MIN, grantedTtl);
+    const lease = this.#byTtl.get(ttl) ?? (await this.#grant(ttl));
+    if (this.#bySourceId.size >= KNOWN_MAX) this.#bySourceId.clear();
+    this.#bySourceId.set(id, lease);
+    return lease;
+  }
+
+  async #grant(ttl: number): Promise<Lease> {
+    const lease = await this.#destination.lease(ttl);
+    const problem = 'the destination may have lost the keys of a lease; start the mirror again';
+    lease.signal.onabort = () => this.lost.abort(new CommandError(Exit.ERROR, problem));
+    this.#byTtl.set(ttl, lease);
+    return lease;
+  }
+}
+
 /** Rewrites keys to the destination prefix and writes them in batches of up to --max-txn-ops. */
 class Mirror {
   written = 0;
+  readonly leases: Leases;
   readonly #client: EtcdClient;
   readonly #from: Buffer;
   readonly #to: Buffer;
   readonly #opsMax: number;
   #ops: Operation<unknown>[] = [];
 
-  constructor(call: Call, client: EtcdClient) {
+  constructor(call: Call, client: EtcdClient, leases: Leases) {
     const prefix = call.flag('prefix');
     const other = call.isSet('no-dest-prefix') ? '' : call.flag('dest-prefix') || prefix;
+    this.leases = leases;
     this.#client = client;
     this.#from = bytesOfWord(prefix);
     this.#to = bytesOfWord(other);
     this.#opsMax = Math.max(1, Number(call.flag('max-txn-ops')));
   }
 
-  /** Queues a put, or a delete if `value` is null. */
-  async write(key: Uint8Array, value: Uint8Array | null): Promise<void> {
+  async write(type: 'put' | 'delete', pair: KeyValue): Promise<void> {
     if (this.#ops.length >= this.#opsMax) await this.flush();
-    const name = Buffer.concat([this.#to, key.subarray(this.#from.length)]);
-    this.#ops.push(value === null ? op.delete(name) : op.put(name, value));
+    const name = Buffer.concat([this.#to, pair.keyBytes.subarray(this.#from.length)]);
+    const options = pair.lease === 0n ? {} : { lease: await this.leases.of(pair.lease) };
+    this.#ops.push(type === 'delete' ? op.delete(name) : op.put(name, pair.bytes, options));
     this.written++;
   }
 
@@ -149,32 +195,33 @@ async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {
   const { call } = cluster;
   const target = { prefix: call.flag('prefix') };
   const client = cluster.client();
-  let revision = revisionOf(call.flag('rev')) - 1;
-  if (revision <= 0) {
-    const { header } = await client.rpc.range({ key: keyOf(target.prefix || 'foo') });
-    revision = header?.revision ?? 0;
-    let batchBytes = 0;
-    for await (const { keyBytes, bytes } of client.range(target, { revision })) {
-      const size = keyBytes.length + bytes.length;
-      batchBytes += size;
-      if (batchBytes > COPY_BATCH_BYTES_MAX) {
-        await mirror.flush();
-        batchBytes = size;
-      }
-      await mirror.write(keyBytes, bytes);
+  const resumed = revisionOf(call.flag('rev')) - 1;
+  const { header } = await client.rpc.range({ key: keyOf(target.prefix || 'foo') });
+  const revision = header?.revision ?? 0;
+  let batchBytes = 0;
+  for await (const pair of client.range(target, { revision })) {
+    // A resumed mirror copies the older keys with a lease again, because no one renews them.
+    if (resumed > 0 && (pair.lease === 0n || pair.modRevision > resumed)) continue;
+    const size = pair.keyBytes.length + pair.bytes.length;
+    batchBytes += size;
+    if (batchBytes > COPY_BATCH_BYTES_MAX) {
+      await mirror.flush();
+      batchBytes = size;
     }
-    await mirror.flush();
+    await mirror.write('put', pair);
   }
-  const request = { ...rangeOf(target), startRevision: revision + 1 };
-  for await (const response of new WatchQueue(cluster.connection(), request, {})) {
+  await mirror.flush();
+  const request = { ...rangeOf(target), startRevision: (resumed > 0 ? resumed : revision) + 1 };
+  const { signal } = mirror.leases.lost;
+  for await (const response of new WatchQueue(cluster.connection(), request, { signal })) {
     if (response.compactRevision > 0) throw new CommandError(Exit.ERROR, errors.compacted.message);
     if (response.canceled) throw cancellationOf(response);
     let last = 0;
-    for (const { type, keyBytes, bytes, modRevision } of response.events.map(eventOf)) {
+    for (const event of response.events.map(eventOf)) {
       // Flush between revisions, because a transaction must not write a key twice.
-      if (modRevision !== last) await mirror.flush();
-      last = modRevision;
-      await mirror.write(keyBytes, type === 'delete' ? null : bytes);
+      if (event.modRevision !== last) await mirror.flush();
+      last = event.modRevision;
+      await mirror.write(event.type, event);
     }
     await mirror.flush();
   }
