@@ -8,6 +8,7 @@ import { logSettings, parseCommandLine } from './config/command-line.ts';
 import { loadConfigText } from './config/file.ts';
 import type { Settings } from './config/flags.ts';
 import { type LogNote, note, writeNotes } from './config/note.ts';
+import { replacedBytesError } from './config/replaced-bytes.ts';
 import { createLog, type LogOptions } from './log/lines.ts';
 import type { Log } from './log/log.ts';
 import { LogOutputError } from './log/outputs.ts';
@@ -51,6 +52,12 @@ const VERSION_NOTE = note('configured', 'info', 'etcd-node version', {
 async function main(): Promise<void> {
   honorNohup();
   const args = withoutAliases(process.argv.slice(2));
+  const replaced = replacedBytesError(args, process.env);
+  if (replaced !== null) {
+    stdio.err(`${replaced}\n`);
+    process.exitCode = 2;
+    return flushStdio();
+  }
   const [word = ''] = args;
   const load = COMMANDS.get(word);
   if (load !== undefined) {

@@ -1,8 +1,8 @@
-// Where etcdctl cannot keep bytes that are not UTF-8, it refuses them. test/compat has the rest.
+// Where a program cannot keep bytes that are not UTF-8, it refuses them. test/compat has the rest.
 import { mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, expect, it } from 'vitest';
+import { afterAll, describe, expect, it } from 'vitest';
 import { type CtlInput, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
 import { startEtcd } from '../support/kit.ts';
 
@@ -75,4 +75,24 @@ it('etcdctl watch -i passes non-Latin arguments to its program', async () => {
   const stdin = utf8(`watch watched --rev=${revision} -- echo 你 done\n`);
   const { out } = await run(['watch', '-i'], { stdin, until: 'done\n' });
   expect(out).toContain(utf8('你 done'));
+});
+
+describe.each<[string, (path: string) => [string[], CtlInput?]]>([
+  ['etcd', (path) => [['etcd.js', `--data-dir=${path}`, '--version']]],
+  ['a variable of etcd', (path) => [['etcd.js', '--version'], { env: [`ETCD_DATA_DIR=${path}`] }]],
+  ['etcd run', (path) => [['etcd.js', 'run', '--', 'true', path]]],
+  ['etcdutl', (path) => [['etcdutl.js', 'snapshot', 'restore', `--data-dir=${path}`, '--help']]],
+  ['check-conf', (path) => [['etcdutl.js', 'check-conf'], { env: [`ETCD_DATA_DIR=${path}`] }]],
+])('%s', (_name, command) => {
+  function start(path: string) {
+    const [[program = '', ...words], input] = command(join(scratch, path));
+    return startCtl([process.execPath, join('dist', program), ...words], input).ended;
+  }
+
+  it('refuses a path that is not UTF-8, and takes one that is', async () => {
+    const refused = await start('caf\xe9');
+    expect(refused).toMatchObject({ out: '', err: expect.stringContaining('is not UTF-8') });
+    expect(refused.code).not.toBe(0);
+    expect((await start(utf8('café'))).code).toBe(0);
+  });
 });

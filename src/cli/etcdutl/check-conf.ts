@@ -10,6 +10,7 @@ import { parseCommandLine } from '../../config/command-line.ts';
 import { loadConfigText } from '../../config/file.ts';
 import type { Settings } from '../../config/flags.ts';
 import { readPem, whyUnread } from '../../config/pem.ts';
+import { replacedBytesError } from '../../config/replaced-bytes.ts';
 import { compactionOf, effective, listenerProblem } from '../../config/start.ts';
 import { splitUrl } from '../../config/url.ts';
 import { silentLog } from '../../log/log.ts';
@@ -57,6 +58,8 @@ function settingsOfProcess(pid: string): Settings {
 }
 
 function settingsOf(args: readonly string[], env: NodeJS.ProcessEnv): Settings {
+  const replaced = replacedBytesError(args, env);
+  if (replaced !== null) throw new Error(replaced);
   const parsed = parseCommandLine(args, env, loadConfigText);
   if (parsed.kind === 'run') return parsed.config;
   const last = parsed.kind === 'fail' ? parsed.notes.at(-1) : undefined;
