@@ -1,7 +1,8 @@
 /**
  * Recognizes a setting that restricts access among those that are not read: the flags and
  * variables beside a configuration file, and the misspelled, misplaced or repeated ones. etcd
- * ignores them all. A member refuses to start, unless the restriction is in effect anyway.
+ * ignores them all. A member refuses to start, unless the restriction is in effect anyway. The
+ * same holds for backups and the audit log, whose absence shows only when they are needed.
  */
 
 import { DISTANCE_MAX, distance } from '../base/spelling.ts';
@@ -32,6 +33,8 @@ interface Restriction {
   readonly peer?: FlagName;
   /** Other names in blocks, in old releases and in habit. */
   readonly aliases?: readonly string[];
+  /** What the setting does, unless it restricts access. */
+  readonly effect?: string;
 }
 
 const RESTRICTIONS: readonly Restriction[] = [
@@ -56,6 +59,8 @@ const RESTRICTIONS: readonly Restriction[] = [
   { client: 'tls-min-version' },
   { client: 'host-whitelist' },
   { client: 'cors' },
+  { client: 'ext-backup-dir', effect: 'turns on backups' },
+  { client: 'ext-audit-log-path', aliases: ['ext-audit-log'], effect: 'turns on the audit log' },
 ];
 
 /** Returns the error for the first restriction in `ignored` that `config` lacks, or null. */
@@ -67,12 +72,14 @@ export function ignoredRestrictionError(
   for (const { name, value, problem } of ignored) {
     const meant = restrictionOf(name);
     if (meant === undefined || isHarmless(meant, value, config)) continue;
+    const effect =
+      RESTRICTIONS.find(({ client }) => client === meant)?.effect ?? 'restricts access';
     const { yaml, fileOnly } = specOf(meant);
     const place =
       file === null && !fileOnly
         ? `--${meant} or its variable`
         : `${yaml ?? meant} in ${file ?? 'a configuration file'}`;
-    return `${problem()}, but it restricts access: set it only as ${place}, or remove it`;
+    return `${problem()}, but it ${effect}: set it only as ${place}, or remove it`;
   }
   return null;
 }

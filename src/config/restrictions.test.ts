@@ -93,6 +93,30 @@ describe('in a configuration file', () => {
   });
 });
 
+describe.each([
+  ['ext-backup-dir', 'ext-backups-dir', 'extBackupDir'],
+  ['ext-audit-log-path', 'ext_audit_logpath', 'ext-audit-log'],
+])('%s', (name, ...mistakes) => {
+  const variable = `ETCD_${name.toUpperCase().replaceAll('-', '_')}`;
+
+  it.each<Given>([
+    ...mistakes.map((key) => ({ file: `${key}: /a` })),
+    { file: 'name: default', flags: `--${name}=/a` },
+    { file: 'name: default', env: { [variable]: '/a' } },
+    { env: { [`${variable}S`]: '/a' } },
+  ])('is refused where it would be ignored: %j', (given) => {
+    expect(errorOf(given)).toMatch(new RegExp(`set it only as (--)?${name} `));
+  });
+
+  it.each<Given>([
+    { file: `${name}: /a`, env: { [variable]: '/a' } },
+    { env: { [variable]: '/a' } },
+    { env: { ETCD_BACKUP_DIR: '/a', ETCD_AUDIT_LOG_PATH: '/a', ETCD_EXT_SERVICE_HOST: 'a' } },
+  ])('stays if it is in effect, as do the variables of other programs: %j', (given) => {
+    expect(errorOf(given)).toBeNull();
+  });
+});
+
 describe('beside a configuration file', () => {
   it.each([
     ['client-cert-auth', 'true'],

@@ -33,7 +33,7 @@ client-transport-security:
 \`\`\`
 
 A text setting keeps its spelling, so \`name: 1.10\` is not read as the number 1.1. As in
-etcd, \`n\`, \`yes\`, \`on\` and \`off\` are booleans, so quote them in a name. Unknown and repeated settings log a warning, or stop the start if they would restrict access.
+etcd, \`n\`, \`yes\`, \`on\` and \`off\` are booleans, so quote them in a name. Unknown and repeated settings log a warning, or stop the start if they concern access, backups or the audit log.
 `;
 
 function table(title: string, head: readonly string[], rows: readonly string[][]): string {
