@@ -10,9 +10,11 @@ import { execute } from '../cli/commands/command-line.ts';
 import { untilSignal } from '../cli/commands/interruptible.ts';
 import { stdio } from '../platform/stdio.ts';
 import { checkCommand } from './check/command.ts';
+import { checkLabArchives } from './check/files/archives.ts';
 import { serveParent, WORKER_WORD } from './check/sandboxed/sandbox-worker.ts';
 import { list } from './cluster/nodes.ts';
 import { DEFAULT_DIR, folderOf } from './cluster/setup.ts';
+import { isLab } from './config/directory.ts';
 import { LAB_FLAGS, optionsOf } from './config/options.ts';
 import { Console, VERBS } from './prompt/console.ts';
 import {
@@ -66,7 +68,10 @@ export function lab(words: readonly string[]): Promise<number> {
 }
 
 async function runLab(call: Call, signal: AbortSignal): Promise<void> {
-  const session = await openLab({ ...optionsOf(call), dir: folderOf(call) }, call.out, signal);
+  const options = { ...optionsOf(call), dir: folderOf(call) };
+  // An existing lab has filled its own archive.
+  if (!isLab(options.dir)) checkLabArchives(options);
+  const session = await openLab(options, call.out, signal);
   const { lab, folder } = session;
   const server = await listen(folder);
   const commands = new Console(session);

@@ -1,5 +1,6 @@
 // One short `lab patroni check`, and its refusals. A check cannot judge on a busy machine.
 
+import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -145,6 +146,24 @@ it.each([
     const run = startCheck(withArchive(name, target).file, UNCONFINED);
     await run.expectExit(2);
     expect(run.program.output + run.program.log).toMatch(text);
+  },
+);
+
+it.each([
+  ['run', SEGMENT, /another cluster's WAL/],
+  ['run', 'README', /\/absent/],
+  ['', SEGMENT, /another cluster's WAL/],
+  ['', 'README', /\/absent/],
+])(
+  "a new lab also refuses commands only if the archive has another cluster's WAL (%s, %s)",
+  (verb, name, text) => {
+    const { dir, file } = withArchive(name);
+    const config = join(dir, 'patroni.yml');
+    writeFileSync(config, file);
+    const words = verb === 'run' ? [verb, 'switchover', `--out=${dir}/out`] : [`--dir=${dir}/lab`];
+    const flags = [`--config=${config}`, '--allow-commands', '--postgres-bin=/absent'];
+    const args = ['dist/etcd.js', 'lab', 'patroni', ...words, ...flags];
+    expect(String(spawnSync(process.execPath, args).stderr)).toMatch(text);
   },
 );
 

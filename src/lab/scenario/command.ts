@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { errorMessage } from '../../base/errors.ts';
 import type { Call, Command } from '../../cli/commands/command.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
+import { checkLabArchives } from '../check/files/archives.ts';
 import { LAB_FLAGS, optionsOf } from '../config/options.ts';
 import { readEffective } from '../observe/settings.ts';
 import { pageOf } from './page.ts';
@@ -84,6 +85,7 @@ async function runScenario(
   // Require an empty directory, because an existing lab would ignore the scenario's configuration.
   if (dir && existsSync(dir) && readdirSync(dir).length > 0) throw new Error(`${dir} is not empty`);
   const options = { ...scenario.options, ...(dir && { dir }) };
+  checkLabArchives(options);
   await withLab(options, { logPrefix: `${base}.`, print: call.out, signal }, async (session) => {
     const settings = await readEffective(session.lab);
     update({ lab: { versions: session.versions, settings, changes: session.changes } });
