@@ -354,7 +354,7 @@ export class DataCheck {
     this.#hasReported = true;
     this.#update();
     // Ask each newly differing peer to run its own comparison, since it may have the wrong data.
-    // Go's etcd and earlier releases refuse the request.
+    // Go's etcd refuses the request.
     for (const { url } of news) await peers.requestComparison(url, probeTimeoutMs).catch(reasonOf);
   }
 

@@ -161,7 +161,7 @@ export class OnlineRepair {
     return this.#plan?.isComplete === true;
   }
 
-  /** Whether a peer keeps ignoring row requests, as Go's etcd and earlier releases do. */
+  /** Whether a peer keeps ignoring row requests, as Go's etcd does. */
   #hasSnapshotOnlyPeer({ silent, responsive }: RowFetcher): boolean {
     const ignored = this.#ignored;
     for (const id of responsive) ignored.set(id, Number.NEGATIVE_INFINITY);

@@ -23,8 +23,7 @@ export class LeaderLink {
   readonly #peers: Peers;
   /**
    * The voters that ran etcd-node, and not Go's etcd, when they were last connected. A peer
-   * is recognized as etcd-node if it announces that it checks the term of forwarded proposals,
-   * which etcd-node has done since 0.5.0.
+   * is recognized as etcd-node if it announces that it checks the term of forwarded proposals.
    */
   #ownKind: readonly MemberId[] = [];
   /** When the transport first reported the leader as unreachable, or `null` if it is reachable. */

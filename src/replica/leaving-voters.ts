@@ -76,7 +76,7 @@ export class LeavingVoters {
 /**
  * Adds the leaving voters (removed, but still needed for their votes) that are stored in the
  * backend image `view` to a Raft snapshot's `data`, which is a JSON object, as the extra field
- * `LeavingVoters`. Go's etcd and earlier releases ignore that field.
+ * `LeavingVoters`. Go's etcd ignores that field.
  */
 export async function withLeavingVoters(
   data: Uint8Array,

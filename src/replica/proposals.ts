@@ -8,10 +8,10 @@
  * the proposal will never commit, and it is proposed again.
  *
  * Safety: no other proposal is retried, because it could be applied twice. An unbound proposal may
- * still commit, because a deposed leader that runs Go's etcd or etcd-node up to 0.4.0 forwards it
- * to the new leader. A proposal that was in flight when a snapshot was installed may be contained
- * in that snapshot. These proposals, and those that this member appended as the leader, fail with
- * an unknown outcome unless they are applied soon after an election.
+ * still commit, because a deposed leader that runs Go's etcd forwards it to the new leader. A
+ * proposal that was in flight when a snapshot was installed may be contained in that snapshot.
+ * These proposals, and those that this member appended as the leader, fail with an unknown outcome
+ * unless they are applied soon after an election.
  *
  * A proposal is neither given to Raft nor retried once its caller has cancelled it. The client may
  * have written a newer value through another member since, which the proposal would overwrite.
