@@ -18,12 +18,18 @@ equivalents of the \`go_\` metrics. A metric can be absent until its feature is 
 Those that describe etcd's internals are [0 or absent](compat.md#operations).
 `;
 
-function table(title: string, metrics: readonly Metric[]): string {
-  const rows = metrics.map(({ name, type, labelNames, help }) => {
-    const labels = labelNames.map((label) => `\`${label}\``).join(', ');
-    return `| \`${name}\` | ${type} | ${labels} | ${help.replace(/[|<]/g, '\\$&')} |\n`;
-  });
-  return `## ${title}\n\n| Name | Type | Labels | Description |\n|---|---|---|---|\n${rows.join('')}`;
+const SHARED = `## etcd's metrics
+
+These have etcd's meaning and \`# HELP\` text, except for [the database size](compat.md#v3-api) and [the alarms](compat.md#operations).
+`;
+
+function cellsOf({ name, type, labelNames }: Metric): string[] {
+  return [`\`${name}\``, type, labelNames.map((label) => `\`${label}\``).join(', ')];
+}
+
+function table(head: readonly string[], rows: readonly string[][]): string {
+  const line = (cells: readonly string[]) => `| ${cells.join(' | ')} |\n`;
+  return `${line(head)}${'|---'.repeat(head.length)}|\n${rows.map(line).join('')}`;
 }
 
 async function generatePage(): Promise<string> {
@@ -32,7 +38,14 @@ async function generatePage(): Promise<string> {
   const all = (await etcd.metricsRegistry()).getMetricsAsArray() as unknown as Metric[];
   const own = all.filter(({ name }) => name.startsWith('etcd_ext_'));
   const shared = all.filter(({ name }) => !/^(etcd_ext|go)_/.test(name));
-  return [HEAD, table('Metrics that etcd lacks', own), table("etcd's metrics", shared)].join('\n');
+  const described = own.map((one) => [...cellsOf(one), one.help.replace(/[|<]/g, '\\$&')]);
+  return [
+    HEAD,
+    '## Metrics that etcd lacks\n',
+    table(['Name', 'Type', 'Labels', 'Description'], described),
+    SHARED,
+    table(['Name', 'Type', 'Labels'], shared.map(cellsOf)),
+  ].join('\n');
 }
 
 it("docs/reference/metrics.md matches a member's metrics", async () => {
