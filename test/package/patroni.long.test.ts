@@ -16,7 +16,7 @@ import {
   PREPARE_FOR_MANUAL,
   shareSnapshot,
 } from './debian-procedures.ts';
-import { APT, buildDebVariant, NEXT_VERSION } from './package-files.ts';
+import { APT, buildDebVariant, NEXT_VERSION, packagesOf } from './package-files.ts';
 import { PatroniPrimary } from './patroni-primary.ts';
 import { buildPackages } from './staged.ts';
 import { DEBIAN_ETCD, type Host, Network } from './systemd-hosts.ts';
@@ -30,18 +30,23 @@ const STORY = { timeout: 1_200_000 };
 const TOKEN_SECONDS = 5;
 const DATA = '/var/lib/etcd/default';
 const DEMOTION = /demot(ed|ing) self/i;
+/** The last release in which Debian's Patroni needed `ext-old-patroni`. */
+const RELEASE_WITH_SETTING = '0.11.0';
+const IGNORED = 'an older Patroni needs no setting';
 
 type Form = 'variables' | 'a configuration file';
 
 let directory: string;
-let files: Record<'etcd.deb' | 'next.deb', string>;
+let files: Record<'etcd.deb' | 'next.deb' | 'old.deb', string>;
 let network: Network;
 let hosts: readonly [Host, Host, Host];
 
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'etcd-procedures-'));
   const [deb = ''] = await buildPackages(directory, 'deb');
-  files = { 'etcd.deb': deb, 'next.deb': await buildDebVariant(deb, directory, NEXT_VERSION) };
+  const next = await buildDebVariant(deb, directory, NEXT_VERSION);
+  const old = await packagesOf(RELEASE_WITH_SETTING);
+  files = { 'etcd.deb': deb, 'next.deb': next, 'old.deb': old.deb };
 });
 afterAll(() => rm(directory, { recursive: true, force: true }));
 beforeEach(async () => {
@@ -84,6 +89,10 @@ async function startDebianCluster(form: Form): Promise<void> {
   for (const host of hosts) {
     await expect.poll(() => host.sh('curl -s 127.0.0.1:2379/version')).toContain('cluster":"3.4');
   }
+  await enableAuth();
+}
+
+async function enableAuth(): Promise<void> {
   await hosts[0].sh(`etcdctl role add patroni
     etcdctl role grant-permission patroni readwrite --prefix /service/
     etcdctl user add patroni:secret; etcdctl user grant-role patroni patroni
@@ -173,5 +182,33 @@ it.for(CASES)(
     await goBackBySnapshot(hosts);
     await resume(patroni);
     await expectToSurviveLoss(patroni, 'way back');
+  },
+);
+
+it(
+  'a rolling upgrade of debs that have ext-old-patroni set keeps the keys, the users and the primary',
+  STORY,
+  async () => {
+    await onAll(`${APT} install /srv/old.deb`);
+    for (const host of hosts) await configure(host, 'a configuration file');
+    await onAll("echo 'ext-old-patroni: true' >>/etc/etcd/etcd.conf.yml; systemctl start etcd");
+    await enableAuth();
+    await using patroni = await PatroniPrimary.start(network, DEBIAN_PATRONI, hosts);
+
+    for (const host of hosts) {
+      await patroni.takesWrites();
+      expect(await host.journal()).not.toContain(IGNORED);
+      await host.sh(`${LOGIN}; etcdctl put /kept/${host.name} v; ${APT} install /srv/next.deb`);
+      // Only the new release logs this, so the package has restarted the member.
+      expect(await host.journal()).toContain(IGNORED);
+    }
+    await expectToSurviveLoss(patroni, 'upgrade');
+    expect(patroni.log).not.toMatch(DEMOTION);
+
+    const kept = hosts.map(({ name }) => `/kept/${name}\nv`).join('\n');
+    for (const host of hosts) {
+      expect(await host.sh(`${LOGIN}; etcdctl get --prefix /kept/`)).toBe(kept);
+      await expect(host.sh('etcdctl get --prefix /kept/')).rejects.toThrow('user name is empty');
+    }
   },
 );
