@@ -1,12 +1,12 @@
 /** Starts, observes and stops one Patroni lab, for both the interactive prompt and scenarios. */
 
 import { setMaxListeners } from 'node:events';
+import { Processes } from '../platform/processes.ts';
 import { HAPROXY, startHaproxy } from './cluster/haproxy.ts';
 import { type Lab, type Print, waitingFor } from './cluster/lab.ts';
 import { Links } from './cluster/links.ts';
 import { whyExited } from './cluster/logs.ts';
 import { failoverMsOf, setMode, untilModesApply } from './cluster/nodes.ts';
-import { Processes } from './cluster/processes.ts';
 import { stopProgram } from './cluster/programs.ts';
 import { type Prepared, prepare } from './cluster/setup.ts';
 import { beginRecord, startAll } from './cluster/start.ts';

@@ -130,6 +130,15 @@ export class FaultProxy {
     this.#faults.clear();
   }
 
+  /** Closes the ports, so that new connections are refused. The open ones continue. */
+  stopListening(): void {
+    for (const server of this.#servers.splice(0)) server.close();
+  }
+
+  get hasConnections(): boolean {
+    return this.#connections.size > 0;
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#disconnect();

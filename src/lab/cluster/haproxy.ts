@@ -6,6 +6,7 @@ import { configOf, type Directory, labError, loginOf } from '../config/directory
 import type { Login } from '../observe/sql.ts';
 import type { Lab } from './lab.ts';
 import { findProgram } from './programs.ts';
+import { asUser } from './user.ts';
 
 export const HAPROXY = 'haproxy';
 
@@ -25,7 +26,7 @@ export function haproxyLoginOf(lab: Directory): Login {
 export function startHaproxy(lab: Lab): Promise<void> {
   const file = join(lab.folder, 'haproxy.cfg');
   if (!existsSync(file)) writeFileSync(file, configFile(lab));
-  return lab.processes.start(HAPROXY, [findHaproxy(), '-db', '-f', file], lab.user);
+  return lab.processes.start(HAPROXY, [findHaproxy(), '-db', '-f', file], asUser(lab.user));
 }
 
 function configFile(lab: Directory): string {

@@ -3,6 +3,7 @@
 import { setTimeout } from 'node:timers/promises';
 import type { Fault } from '../../base/fault.ts';
 import { CommandError, Exit } from '../../cli/commands/command.ts';
+import type { Processes } from '../../platform/processes.ts';
 import { withoutSecrets } from '../config/commands.ts';
 import { type Directory, labError } from '../config/directory.ts';
 import type { Sites } from '../config/sites.ts';
@@ -11,7 +12,7 @@ import type { Probes } from '../observe/probes.ts';
 import type { Timeline } from '../observe/timeline.ts';
 import type { Links } from './links.ts';
 import { lastMessageOf } from './logs.ts';
-import type { Processes, User } from './processes.ts';
+import type { User } from './user.ts';
 import type { Watchdogs } from './watchdog.ts';
 
 export type Print = (text: string) => void;

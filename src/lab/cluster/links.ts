@@ -8,6 +8,7 @@ import { writeFileSync } from 'node:fs';
 import type { Fault } from '../../base/fault.ts';
 import { yaml } from '../../config/yaml.ts';
 import { FaultProxy } from '../../platform/fault-proxy.ts';
+import { type CallerOf, memberCalling, PeerProxy } from '../../platform/peer-proxy.ts';
 import {
   configOf,
   type Directory,
@@ -17,7 +18,6 @@ import {
   memberConfigOf,
 } from '../config/directory.ts';
 import { PROXY_PORT_OFFSET } from '../config/files.ts';
-import { type CallerOf, PeerProxy } from './peer-proxy.ts';
 
 /** The proxy from one node to one member. */
 export interface DcsLink {
@@ -155,8 +155,7 @@ export class Links {
   async #openMembers(): Promise<void> {
     const ports = new Map(this.#lab.members.map((member) => [this.#peerPortOf(member), member]));
     if (ports.has(Number.NaN)) return;
-    const calling: CallerOf = (head) =>
-      ports.get(Number(/^x-peerurls: \S+:(\d+)\r/im.exec(head)?.[1]));
+    const calling = memberCalling((port) => ports.get(port));
     for (const [port, member] of ports) {
       await this.#forward(member, port, port + PROXY_PORT_OFFSET, calling);
       this.#proxied.add(member);

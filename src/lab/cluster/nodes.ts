@@ -30,8 +30,8 @@ import {
 } from './lab.ts';
 import { followLog, lastMessageOf } from './logs.ts';
 import { hasQuorum } from './members.ts';
-import { asUser } from './processes.ts';
 import { run, startIfDown, stopProgram } from './programs.ts';
+import { asUser } from './user.ts';
 
 const PATRONICTL_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 10_000;

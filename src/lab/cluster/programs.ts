@@ -6,9 +6,10 @@ import { delimiter, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import which from 'which';
 import { isProgramMissing } from '../../platform/child.ts';
+import { signalAll } from '../../platform/processes.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
 import { type Lab, quiet, until } from './lab.ts';
-import { asUser, signalAll } from './processes.ts';
+import { asUser } from './user.ts';
 
 export const TOOL_MS_MAX = 120_000;
 
@@ -36,12 +37,12 @@ export async function startProgram(lab: Lab, name: string): Promise<void> {
   if (lab.nodes.includes(name)) {
     await lab.watchdogs.attach(lab, name, lab.user);
     const confined = lab.sandbox?.commandOn(name, [lab.patroni, lab.sandbox.configFile], true);
-    if (confined !== undefined) return lab.processes.start(name, confined, null, {}, true);
+    if (confined !== undefined) return lab.processes.start(name, confined, asUser(null), true);
     const command = [lab.patroni, fileOf(lab, name)] as const;
-    return lab.processes.start(name, command, lab.user, lab.links.envOf(name));
+    return lab.processes.start(name, command, asUser(lab.user, lab.links.envOf(name)));
   }
   const file = lab.links.memberFile(name);
-  return lab.processes.start(name, [...lab.etcd, '--config-file', file], null);
+  return lab.processes.start(name, [...lab.etcd, '--config-file', file], asUser(null));
 }
 
 export async function startIfDown(lab: Lab, names: readonly string[]): Promise<void> {

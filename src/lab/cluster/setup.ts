@@ -34,8 +34,8 @@ import { parseSites, type Sites } from '../config/sites.ts';
 import { describeChanges, readConfig, UserConfig } from '../config/user-config.ts';
 import { findHaproxy } from './haproxy.ts';
 import type { Lab, Print, Programs, Sandbox } from './lab.ts';
-import { asUser, type User } from './processes.ts';
 import { findProgram, run } from './programs.ts';
+import { asUser, type User } from './user.ts';
 
 export const DEFAULT_DIR = 'patroni-lab';
 /** The port ranges for labs. All are below the system's ephemeral ports. */

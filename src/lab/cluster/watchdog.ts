@@ -9,7 +9,7 @@ import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { configOf, type Directory, labError } from '../config/directory.ts';
 import { watchdogModeOf } from '../config/features.ts';
-import type { User } from './processes.ts';
+import type { User } from './user.ts';
 
 const POLL_MS = 100;
 const TOOL_MS_MAX = 60_000;

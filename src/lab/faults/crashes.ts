@@ -3,6 +3,7 @@
  * millisecond, so a plain kill would lose nothing even with asynchronous replication.
  */
 
+import type { Rule } from '../../platform/peer-proxy.ts';
 import { type Lab, machineOf, poll, quiet, sleep, until } from '../cluster/lab.ts';
 import {
   hasQuorum,
@@ -11,7 +12,6 @@ import {
   whyNotReadyAt,
 } from '../cluster/members.ts';
 import { failoverMsOf } from '../cluster/nodes.ts';
-import type { Rule } from '../cluster/peer-proxy.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
 import { labError } from '../config/directory.ts';
 import { CANCELLED_BY_MS } from '../observe/clients.ts';

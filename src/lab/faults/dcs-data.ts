@@ -14,9 +14,9 @@ import { dirname, join, resolve } from 'node:path';
 import { yaml } from '../../config/yaml.ts';
 import { type Lab, waitingFor } from '../cluster/lab.ts';
 import { openClient } from '../cluster/members.ts';
-import { asUser } from '../cluster/processes.ts';
 import { run, startIfDown, stopProgram } from '../cluster/programs.ts';
 import { forgetQuota } from '../cluster/quota.ts';
+import { asUser } from '../cluster/user.ts';
 import {
   type Directory,
   endpointOf,

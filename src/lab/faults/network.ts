@@ -2,9 +2,9 @@
 
 import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
+import type { Rule } from '../../platform/peer-proxy.ts';
 import { type Lab, machineOf } from '../cluster/lab.ts';
 import type { DcsLink } from '../cluster/links.ts';
-import type { Rule } from '../cluster/peer-proxy.ts';
 import { labError } from '../config/directory.ts';
 import { isQuorum } from '../config/sites.ts';
 import { HELD_MS, leadsTo, onLinks } from './dcs-faults.ts';

@@ -1,7 +1,7 @@
 /** The faults that kill or freeze a node's programs. */
 
+import { signalAll } from '../../platform/processes.ts';
 import { type Lab, type Obstacle, sleep, until } from '../cluster/lab.ts';
-import { signalAll } from '../cluster/processes.ts';
 import {
   postgresPids,
   postmasterOf,

@@ -1,7 +1,7 @@
 /** Makes replication lag, and generates write load so that the lag also grows in bytes. */
 
+import type { Rule } from '../../platform/peer-proxy.ts';
 import { type Lab, until } from '../cluster/lab.ts';
-import type { Rule } from '../cluster/peer-proxy.ts';
 import { labError, loginOf, nodeNamed } from '../config/directory.ts';
 import { Connection, isOfServer } from '../observe/sql.ts';
 import type { Context, Injected } from './faults.ts';

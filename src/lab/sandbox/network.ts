@@ -12,6 +12,7 @@ import { fileURLToPath } from 'node:url';
 import { FaultSet } from '../../base/fault.ts';
 import { type IsHit, type Lab, quiet, type Sandbox, until } from '../cluster/lab.ts';
 import { TOOL_MS_MAX } from '../cluster/programs.ts';
+import { asUser } from '../cluster/user.ts';
 import { valueAt } from '../config/directory.ts';
 import type { Host } from './host.ts';
 import {
@@ -173,7 +174,7 @@ async function startRelay(lab: Lab, host: Host, machine: NodeMachine, etcd: Layo
   const name = `relay/${node}`;
   const relay = fileURLToPath(new URL('./relay-process.cjs', import.meta.url));
   const args = [process.execPath, relay, JSON.stringify(pairs)];
-  await lab.processes.start(name, [...inNetworkOf(host, node), ...args], null);
+  await lab.processes.start(name, [...inNetworkOf(host, node), ...args], asUser(null));
   const isListening = () =>
     /^listening$/m.test(readFileSync(join(lab.folder, `${name}.log`), 'utf8'));
   await until(lab, quiet, name, () => (isListening() ? null : 'it does not listen'));

@@ -2,8 +2,8 @@
 
 import { readlinkSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
-import { asUser } from '../cluster/processes.ts';
 import { run } from '../cluster/programs.ts';
+import { asUser } from '../cluster/user.ts';
 import { type Host, NAMESPACES } from './host.ts';
 
 /** Mounts that bubblewrap creates itself, and the harmless devices that it takes from the host. */

@@ -1,6 +1,6 @@
 /**
- * The child processes of a lab. Each has a log in the lab's directory, and a guard process stops
- * them all even if this process is killed.
+ * The child processes of a lab or of the test kit. Each has a log in one folder, and a guard process
+ * stops them all even if this process is killed.
  */
 
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
@@ -11,12 +11,7 @@ import type { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { setTimeout } from 'node:timers/promises';
 
-/** The account for PostgreSQL, which refuses to run as root. Null stands for the current user. */
-export interface User {
-  readonly uid: number;
-  readonly gid: number;
-  readonly home: string;
-}
+export type ProcessOptions = Pick<SpawnOptions, 'uid' | 'gid' | 'env'>;
 
 /** The time allowed for a clean stop, in which Patroni waits for PostgreSQL's last checkpoint. */
 const STOP_MS_MAX = 30_000;
@@ -34,33 +29,36 @@ for second in $(seq ${STOP_MS_MAX / 1000}); do
 done
 kill -KILL $pids`;
 
-/** Variables that would point the lab's programs at a real cluster or its files, or break them. */
-const FOREIGN = new RegExp(
-  `^(${[
-    'PATRONI_(NAME|CONFIGURATION|LOG_DIR)|PATRONICTL_CONFIG_FILE|DCS_URL',
-    'PATRONI_(POSTGRESQL|SUPERUSER|REPLICATION|REWIND|CITUS)_.*',
-    'PATRONI_(CONSUL|ZOOKEEPER|EXHIBITOR|KUBERNETES|RAFT)_.*',
-    'PATRONI_(ETCD3?|RESTAPI|CTL)_(?!USERNAME$|PASSWORD$|REQUEST_QUEUE_SIZE$).*',
-    'PG(HOST|HOSTADDR|PORT|DATABASE|DATA|CLUSTER|SERVICE|SERVICEFILE|SYSCONFDIR)',
-    'PG(USER|PASSWORD|PASSFILE|OPTIONS|TARGETSESSIONATTRS|CHANNELBINDING|(SSL|GSS|REQUIRE).*)',
-  ].join('|')})$`,
-);
+/** The same for temporary processes. It kills their process groups, and removes the folder `$1`. */
+const TEMPORARY_GUARD = `while read -r line; do pids=$line; done
+for pid in $pids; do kill -KILL -$pid; done
+rm -rf "$1" || { sleep 1; rm -rf "$1"; }`;
 
 export class Processes {
   readonly #folder: string;
   readonly #running = new Map<string, ChildProcess>();
   readonly #started = new Set<string>();
-  /** The children that the lab has signalled to exit. */
+  /** The children that have been signalled to exit. */
   readonly #expected = new WeakSet<ChildProcess>();
   readonly #wrapped = new WeakMap<ChildProcess, number>();
   readonly #adopted = new Set<Adopted>();
   readonly #onLost: (name: string) => void;
+  readonly #isTemporary: boolean;
   #guard: ChildProcess | undefined;
 
-  /** `onLost` is called when a child exits unexpectedly. */
-  constructor(folder: string, onLost: (name: string) => void) {
+  /**
+   * `onLost` is called when a child exits unexpectedly. Temporary children do not keep this process
+   * alive, and their folder is removed with them.
+   */
+  constructor(folder: string, onLost: (name: string) => void, isTemporary = false) {
     this.#folder = folder;
     this.#onLost = onLost;
+    this.#isTemporary = isTemporary;
+    if (isTemporary) this.#tellGuard();
+  }
+
+  logOf(name: string): string {
+    return join(this.#folder, `${name}.log`);
   }
 
   has(name: string): boolean {
@@ -86,21 +84,19 @@ export class Processes {
   async start(
     name: string,
     [file, ...args]: readonly [string, ...string[]],
-    user: User | null,
-    env: Readonly<Record<string, string>> = {},
+    options: ProcessOptions,
     isWrapped = false,
   ): Promise<void> {
-    const log = openSync(join(this.#folder, `${name}.log`), 'a', 0o600);
-    const account = asUser(user);
+    const log = openSync(this.logOf(name), 'a', 0o600);
     const child = spawn(file, args, {
-      // Keeps Ctrl-C from reaching the child, so that the lab can stop its programs in order.
+      // Keeps Ctrl-C from reaching the child, so that the programs can be stopped in order.
       detached: true,
       cwd: this.#folder,
       stdio: ['ignore', log, log, isWrapped ? 'pipe' : 'ignore'],
-      ...account,
-      env: { ...account.env, ...env },
+      ...options,
     });
     closeSync(log);
+    if (this.#isTemporary) child.unref();
     await once(child, 'spawn');
     this.#running.set(name, child);
     this.#started.add(name);
@@ -132,7 +128,7 @@ export class Processes {
   }
 
   /**
-   * Registers `pids` as processes of the program `name`, so that they are killed if the lab dies.
+   * Registers `pids` as processes of the program `name`, so that they are killed if this one dies.
    * With `isFrozen`, also suspends them. The returned function undoes both.
    */
   adopt(name: string, pids: readonly number[], isFrozen: boolean): () => void {
@@ -165,11 +161,18 @@ export class Processes {
   #tellGuard(): void {
     const pids = [...this.#running.values()].map(({ pid }) => pid);
     const adopted = [...this.#adopted].flatMap((one) => one.pids);
-    this.#guard ??= spawn('sh', ['-c', GUARD], {
+    this.#guard ??= this.#startGuard();
+    this.#guard.stdin?.write(`${[...pids, ...adopted].join(' ')}\n`);
+  }
+
+  #startGuard(): ChildProcess {
+    const script = this.#isTemporary ? TEMPORARY_GUARD : GUARD;
+    const guard = spawn('/bin/sh', ['-c', script, 'sh', this.#folder], {
       detached: true,
       stdio: ['pipe', 'ignore', 'ignore'],
     });
-    this.#guard.stdin?.write(`${[...pids, ...adopted].join(' ')}\n`);
+    if (this.#isTemporary) guard.unref();
+    return guard;
   }
 }
 
@@ -188,11 +191,4 @@ export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void
       // afterwards that it worked.
     }
   }
-}
-
-export function asUser(user: User | null): Pick<SpawnOptions, 'uid' | 'gid' | 'env'> {
-  const env = Object.fromEntries(Object.entries(process.env).filter(([key]) => !FOREIGN.test(key)));
-  return user === null
-    ? { env }
-    : { uid: user.uid, gid: user.gid, env: { ...env, HOME: user.home } };
 }

@@ -1,11 +1,12 @@
 /**
- * Proxies in front of the ports at which a lab's programs call each other. On loopback all callers
- * have the same address, so the proxy learns from a connection's first bytes who opened it.
+ * Proxies in front of the ports at which members, or a lab's other programs, call each other. On
+ * loopback all callers have the same address, so the proxy learns from a request's first bytes who
+ * has sent it.
  */
 
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { type Fault, FaultSet } from '../../base/fault.ts';
+import { type Fault, FaultSet } from '../base/fault.ts';
 import { Flow, type Shape } from './flow.ts';
 
 const HEAD_BYTES_MAX = 4096;
@@ -27,6 +28,11 @@ interface Address {
 /** The caller's name, if these first bytes of its connection show it. */
 export type CallerOf = (head: string) => string | undefined;
 
+/** Identifies a member by its advertised peer port, which each request with Raft messages names. */
+export function memberCalling(nameAt: (peerPort: number) => string | undefined): CallerOf {
+  return (head) => nameAt(Number(/^x-peerurls: \S+:(\d+)\r/im.exec(head)?.[1]));
+}
+
 interface Route {
   /** The node or member that opened the connection. Undefined until the proxy has identified it. */
   from: string | undefined;
@@ -46,6 +52,8 @@ interface Route {
 export interface Rule extends Partial<Shape> {
   readonly matches: (route: Readonly<Route>) => boolean;
   readonly requestDelayMs?: number;
+  /** Is called for each chunk of data that arrives on a matching connection. */
+  readonly onHit?: () => void;
 }
 
 interface Connection extends Route {
@@ -61,6 +69,7 @@ interface Connection extends Route {
   heldTimer: NodeJS.Timeout | null;
 }
 
+/** Its sockets do not keep the process alive. */
 export class PeerProxy {
   readonly #rules = new FaultSet<Rule>(() => {
     for (const connection of this.#connections) this.#update(connection);
@@ -127,7 +136,7 @@ export class PeerProxy {
 
   async #listen({ host, port }: Address, accept: (client: Socket) => void): Promise<void> {
     const server = createServer({ noDelay: true }, accept);
-    await once(server.listen(port, host), 'listening');
+    await once(server.listen(port, host).unref(), 'listening');
     // A failed accept affects one connection, which its client retries.
     this.#servers.push(server.on('error', () => undefined));
   }
@@ -136,6 +145,8 @@ export class PeerProxy {
     let head = '';
     // Added before the `Flow`'s listener, so that the route is known before data is forwarded.
     client.on('data', (chunk: Buffer) => {
+      // An HTTP connection may carry many requests that name no caller, before one that does.
+      if (/^(GET|POST) /.test(chunk.toString('latin1', 0, 'POST '.length))) head = '';
       if (connection.isReplication || head.length >= HEAD_BYTES_MAX) return;
       head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);
       connection.from ??= callerOf(head);
@@ -159,6 +170,9 @@ export class PeerProxy {
     for (const socket of [client, server]) {
       // Errors can be ignored, because 'close' follows each one and is handled.
       socket.on('error', () => undefined).on('close', () => this.#update(connection));
+      socket.unref().on('data', () => {
+        for (const { rule } of this.#rules.active) if (rule.matches(connection)) rule.onHit?.();
+      });
     }
     this.#update(connection);
   }
@@ -180,7 +194,7 @@ export class PeerProxy {
     const { client, server, initialRules, heldTimer, silentMsMax = HELD_MS_MAX } = connection;
     const isClosed = client.destroyed && server.destroyed;
     if (!isClosed && this.#shapeOf(connection, true).isHeld) {
-      connection.heldTimer ??= setTimeout(() => this.#destroy(connection), silentMsMax);
+      connection.heldTimer ??= setTimeout(() => this.#destroy(connection), silentMsMax).unref();
     } else if (isClosed || initialRules.some((rule) => rule.isHeld && rule.matches(connection))) {
       this.#destroy(connection);
     } else {
