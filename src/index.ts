@@ -78,6 +78,7 @@ export type { Difference, Seed, SeedValue } from './kit/embed/state/contents.ts'
 export type { AuthOptions, AuthUser } from './kit/embed/state/credentials.ts';
 export type { KeyScope } from './kit/embed/state/key-scope.ts';
 export { UnhitFaultError } from './kit/embed/unhit-fault-error.ts';
+export { EmbeddedOnlyError } from './kit/embedded-only/error.ts';
 export type { SimulationFault } from './kit/simulation/fault-kinds.ts';
 export type {
   SimulationClock,

@@ -6,6 +6,7 @@ import type { ClientError } from './errors.ts';
 import type { CallOptions } from './options.ts';
 import type { Method } from './rpc.ts';
 import type { ChannelStream, ClientRuntime, Metadata } from './runtime.ts';
+import type { RetryTraits } from './transport/background.ts';
 import type { Login } from './transport/login.ts';
 import type { Waits } from './waits.ts';
 
@@ -70,7 +71,7 @@ export interface Subscription {
   requestProgress(): void;
 }
 
-export interface SendOptions extends CallOptions {
+export interface SendOptions extends CallOptions, RetryTraits {
   /** Metadata to send instead of the client's token, such as the token of a proxy's caller. */
   readonly metadata?: Metadata | undefined;
   /** Called before each attempt is sent. */

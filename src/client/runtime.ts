@@ -6,6 +6,7 @@
 import type { ConnectionOptions } from 'node:tls';
 import type { Clock, Random, Stop } from '../base/ports.ts';
 import type { ClientError, Peer } from './errors.ts';
+import type { RetryTraits } from './transport/background.ts';
 
 export interface ClientRuntime {
   readonly clock: Pick<Clock, 'monotonic' | 'every'>;
@@ -25,7 +26,7 @@ export interface ClientRuntime {
   /** Registers `avoid`, which the test kit calls to steer the client off unreachable endpoints. */
   readonly onCutOff?: ((avoid: (urls: readonly string[]) => void) => Stop) | undefined;
   /** Returns headers for all attempts of a new call, by which the test kit recognizes a retry. */
-  readonly markCall?: (() => Metadata) | undefined;
+  readonly markCall?: ((traits: RetryTraits) => Metadata) | undefined;
   /** Runs before each call, stream and watch. It throws if simulated code uses a real client. */
   readonly checkCaller?: (() => void) | undefined;
   /**

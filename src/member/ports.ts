@@ -174,7 +174,7 @@ export interface MemberNetwork
   openPeerClient(): PeerRequester;
   /** Resolves a host name to its first address. */
   resolve(host: string): Promise<string>;
-  serve(served: Omit<FrontendSources, 'monotonic' | 'before' | 'onClient'>): void;
+  serve(served: Omit<FrontendSources, 'monotonic' | 'before' | 'onClient' | 'onHttpClient'>): void;
   /** Disconnects all clients, and rejects their requests until the next `serve`. */
   suspendClients(reason?: 'joining'): void;
   /**

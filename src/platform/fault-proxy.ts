@@ -18,6 +18,7 @@ interface Rule {
   readonly delayMs: number;
   /** The pipes that the fault affects. Default: all, including those of later connections. */
   readonly pipes?: ReadonlySet<Pipe>;
+  readonly onData?: () => void;
 }
 
 const isCut = ({ kind }: Rule): boolean => kind === 'cut';
@@ -84,6 +85,11 @@ export class FaultProxy {
   delay(duration: string | number): Fault {
     this.#checkOpen();
     return this.#faults.add({ kind: 'delay', delayMs: delayOf(duration) });
+  }
+
+  /** Calls `onData` for each chunk of data, until the result is cleared. */
+  observe(onData: () => void): Fault {
+    return this.#faults.add({ kind: 'delay', delayMs: 0, onData });
   }
 
   /**
@@ -204,7 +210,8 @@ class Pipe {
     this.#faults = faults;
     this.#clock = clock;
     from.on('data', (chunk: Buffer) => {
-      faults.hit(({ pipes }) => pipes?.has(this) ?? !this.#isSilent);
+      const rules = faults.hit(({ pipes }) => pipes?.has(this) ?? !this.#isSilent);
+      for (const { onData } of rules) onData?.();
       if (this.#isSilent) return;
       this.#queuedBytes += chunk.length;
       this.#send(chunk);

@@ -6,6 +6,7 @@
 
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
+import { clearTimeout, setTimeout } from 'node:timers';
 import { type Fault, FaultSet } from '../base/fault.ts';
 import { Flow, type Shape } from './flow.ts';
 

@@ -1,6 +1,6 @@
 /**
  * Each difference that `behaveAs: '3.7'` turns off, with and without it. The loss of a leader is
- * compared with Go's etcd in `test/compat/leader-loss.slow.test.ts`.
+ * compared with Go's etcd in `test/kit/leader-loss.slow.test.ts`.
  */
 
 import { describe, expect, it } from 'vitest';

@@ -124,6 +124,7 @@ const SHARED = {
     await server.rewind(checkpoint);
     expect(await server.dump()).toHaveProperty('seeded');
   },
+  put: async ({ server }: Scene) => expect(await server.put('a', '')).toBeGreaterThan(1),
   dump: async ({ server }: Scene) => expect(await server.dump()).toHaveProperty('busy'),
   history: async ({ server }: Scene) => expect(await server.history('busy')).not.toEqual([]),
   diff: async ({ server }: Scene) => expect(await server.diff(1)).toHaveProperty('busy'),
@@ -149,6 +150,7 @@ const CLUSTER: Rows<'cluster', Objects['cluster']> = {
   async leader({ server }) {
     for (let i = 0; i < 30; i++) await setImmediate(await server.leader());
   },
+  follower: async ({ server }) => expect((await server.follower()).isLeader).toBe(false),
   stop: async (scene) => scene.server.stop(await leaderName(scene)),
   async crash(scene) {
     const name = await leaderName(scene);

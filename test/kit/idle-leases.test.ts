@@ -1,7 +1,7 @@
 // In manual time, a lease that only a sleep would have expired causes a warning.
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { startCluster, startEtcd } from '../../src/index.ts';
-import type { EmbeddedEtcd } from '../../src/kit/embed/member.ts';
+import type { MemberHandle } from '../../src/kit/embed/member.ts';
 import { CHECK_MS } from '../../src/kit/embed/time/idle-leases.ts';
 import { memberClock } from '../../src/platform/clock.ts';
 
@@ -67,7 +67,7 @@ it('no idle-lease warning is emitted in real time, or while the member is stoppe
 
 it('a lease left by an earlier test causes no idle-lease warning until it is renewed again', async () => {
   const sleep = manualSleep();
-  await using etcd = (await startEtcd({ time: 'manual' })) as EmbeddedEtcd;
+  await using etcd = (await startEtcd({ time: 'manual' })) as MemberHandle;
   etcd.beginTest();
   const { id } = await etcd.client.rpc.leaseGrant({ ttl: 5 });
   for (const _ of ['second', 'third']) {
@@ -81,7 +81,7 @@ it('a lease left by an earlier test causes no idle-lease warning until it is ren
 
 it('the kit warns of an unrenewed lease that was granted in a parallel test or outside any test', async () => {
   const sleep = manualSleep();
-  await using etcd = (await startEtcd({ time: 'manual' })) as EmbeddedEtcd;
+  await using etcd = (await startEtcd({ time: 'manual' })) as MemberHandle;
   etcd.beginTest();
   etcd.beginTest();
   await etcd.client.rpc.leaseGrant({ ttl: 5 });

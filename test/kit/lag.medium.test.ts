@@ -1,6 +1,6 @@
 /**
  * With `behaveAs: '3.7'`, the members of a cluster apply a write at different times.
- * `test/compat/programs.slow.test.ts` compares the consequences with three members of Go's etcd.
+ * `test/kit/go-programs.slow.test.ts` compares the consequences with three members of Go's etcd.
  */
 
 import { describe, expect, it } from 'vitest';

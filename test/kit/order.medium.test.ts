@@ -1,14 +1,13 @@
 /**
  * The orders that `behaveAs: '3.7'` varies, and those that it must keep. Programs with other clients
- * are compared with Go's etcd in `test/compat/programs.slow.test.ts`.
+ * are compared with Go's etcd in `test/kit/go-programs.slow.test.ts`.
  */
 
-import { once } from 'node:events';
-import { request } from 'node:http';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type Etcd, op, startCluster, startEtcd } from '../../src/index.ts';
 import { startLogged } from '../../src/kit/embed/fixture.ts';
 import { post } from '../support/post.ts';
+import { gatewayWatch } from './services.ts';
 
 const AS_ETCD = { behaveAs: '3.7', orderSeed: 1 } as const;
 const upTo = (count: number): number[] => [...Array(count).keys()];
@@ -204,19 +203,23 @@ it('a lease expires within half a second after its TTL, and before leases with l
   }
 });
 
-it('A54: the gateway sends a message and its newline in one chunk', async () => {
-  await using etcd = await startEtcd(AS_ETCD);
-  const body = JSON.stringify({ create_request: { key: btoa('k') } });
-  const sent = request(`${etcd.clientUrls[0]}/v3/watch`, { method: 'POST' }).end(body);
-  const [response] = await once(sent, 'response');
-  await once(response, 'data');
-  const [chunk] = await Promise.all([
-    once(response, 'data'),
-    etcd.client.put('k', 'x'.repeat(3000)),
-  ]);
-  response.destroy();
-  expect(String(chunk)).toMatch(/^\{.{4000,}\}\n$/);
-});
+it.each([
+  ['3.7', 1000, false],
+  ['3.7', 3000, true],
+  ['3.7', 300_000, true],
+  ['etcd-node', 3000, false],
+] as const)(
+  'A54: as %s, after an event with a value of %i bytes the newline is a chunk of its own: %s',
+  async (behaveAs, bytes, isApart) => {
+    await using etcd = await startEtcd({ behaveAs });
+    using watch = await gatewayWatch(etcd, 'k');
+    await etcd.client.put('k', 'x'.repeat(bytes));
+    await expect.poll(() => watch.chunks().join('').split('\n')).toHaveLength(3);
+    const [, event = '', ...rest] = watch.chunks();
+    expect(atob(JSON.parse(event).result.events[0].kv.value)).toHaveLength(bytes);
+    expect(rest).toEqual(isApart ? ['\n'] : []);
+  },
+);
 
 describe('the orderSeed that randomizes the order of concurrent events', () => {
   async function choices(orderSeed: number) {

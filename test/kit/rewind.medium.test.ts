@@ -5,7 +5,7 @@ import { errors } from '../../src/base/errors.ts';
 import type { EtcdClient } from '../../src/client/client.ts';
 import { op } from '../../src/client/kv/txn.ts';
 import { startControl } from '../../src/kit/control/server.ts';
-import type { EmbeddedEtcd, Etcd } from '../../src/kit/embed/member.ts';
+import type { Etcd, MemberHandle } from '../../src/kit/embed/member.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { controlCaller } from '../support/control.ts';
 import { gatewayPut } from '../support/post.ts';
@@ -15,7 +15,7 @@ const seed = { a: '1', b: '2', c: '3' };
 /** In manual time, a busy machine causes no election and no expiry. */
 const OPTIONS = { seed, time: 'manual' } as const;
 
-const memberOf = (etcd: Etcd) => (etcd as EmbeddedEtcd).member;
+const memberOf = (etcd: Etcd) => (etcd as MemberHandle).member;
 const manyKeys = (count: number, value: string) =>
   Object.fromEntries(Array.from({ length: count }, (_, i) => [`k${i}`, value]));
 

@@ -1,7 +1,6 @@
 /** Manual time may skip a TTL, but the test fails if it skips an outage under a client in real time. */
 
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { must } from '../../src/base/assert.ts';
 import { type ClientLink, connect, startCluster, startEtcd } from '../../src/index.ts';
 import type { Objects, OPERATIONS } from '../../src/kit/embed/remote/operations.ts';
 import { mustPost } from '../support/post.ts';
@@ -20,13 +19,8 @@ type Rows<K extends 'member' | 'cluster' | 'link'> = Record<
   Row<Objects[K]>
 >;
 
-async function followerOf(cluster: Pick<Cluster, 'leader' | 'names'>): Promise<string> {
-  const { name } = await cluster.leader();
-  return must(
-    cluster.names.find((other) => other !== name),
-    'a follower',
-  );
-}
+const followerOf = async (cluster: Pick<Cluster, 'follower'>): Promise<string> =>
+  (await cluster.follower()).name;
 
 function skipped(server: Pick<ClientLink, 'callLog'>): string[] {
   const messages = server.callLog().unhitFaults.map(({ message }) => message);
@@ -58,6 +52,7 @@ const SHARED = {
   serverLog: [null, (server) => server.serverLog()],
   checkpoint: [null, (server) => server.checkpoint()],
   rewind: [null, async (server) => server.rewind(await server.checkpoint())],
+  put: [null, (server) => server.put('a', '')],
   dump: [null, (server) => server.dump()],
   history: [null, (server) => server.history('leased')],
   diff: [null, (server) => server.diff(1)],
@@ -83,6 +78,7 @@ const NETWORK = "the members' network had a fault";
 const CLUSTER: Rows<'cluster'> = {
   ...SHARED,
   leader: [null, (cluster) => cluster.leader()],
+  follower: [null, (cluster) => cluster.follower()],
   stop: ['m\\d was down', async (cluster) => cluster.stop(await followerOf(cluster))],
   crash: ['m\\d was down', async (cluster) => cluster.crash(await followerOf(cluster))],
   restart: [null, async (cluster) => cluster.restart(await followerOf(cluster))],

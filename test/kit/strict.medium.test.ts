@@ -1,6 +1,8 @@
 /** The kit's verdict on a fault that has tested nothing, and the time for which a member is away. */
 
 import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import { connect as connectHttp2 } from 'node:http2';
 import { createRequire } from 'node:module';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -126,6 +128,48 @@ describe("a hit on the kit's own client", () => {
     expect(etcd.callLog().unhitFaults).toEqual([]);
   });
 
+  it.each<[string, api.CallFault, Story]>([
+    ['a lock', { method: 'txn', isCarriedOut: true }, ({ client }) => client.lock('a')],
+    ['a campaign', { isWrite: true, isCarriedOut: true }, ({ client }) => client.campaign('a', '')],
+    [
+      'a revocation',
+      { method: 'leaseRevoke', isCarriedOut: true },
+      async ({ client }) => (await client.lease(60)).revoke(),
+    ],
+    [
+      'a renewal',
+      { method: 'leaseKeepAlive' },
+      async ({ client }) => (await client.lease(60)).renew(),
+    ],
+    [
+      'a renewal in the background',
+      { method: 'leaseKeepAlive', code: 'INTERNAL' },
+      async (etcd) => {
+        await etcd.client.lease(60);
+        await etcd.advance('40s');
+        await etcd.waitForCall({ method: 'leaseKeepAlive', outcome: 'OK' });
+      },
+    ],
+  ])('does not count if the client repeats %s by itself', async (_, fault, story) => {
+    const etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
+    etcd.fail(fault);
+    await story(etcd);
+    await expect(etcd.close()).rejects.toThrow('hid it by a retry');
+  });
+
+  it('counts if the failed renewals lose the lease, although the next lease is renewed', async () => {
+    await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });
+    const fault = etcd.fail({ method: 'leaseKeepAlive', times: Number.POSITIVE_INFINITY });
+    const lease = await etcd.client.lease(10);
+    await etcd.advance('11s');
+    expect(lease.signal.aborted).toBe(true);
+    fault.clear();
+    await etcd.client.lease(10);
+    await etcd.advance('5s');
+    await etcd.waitForCall({ method: 'leaseKeepAlive', outcome: 'OK' });
+    expect(etcd.callLog().unhitFaults).toEqual([]);
+  });
+
   it('does not count if it resumes its watch', async () => {
     const etcd = await startEtcd();
     await watchThrough(etcd, () => etcd.fail({ method: 'watch' }));
@@ -177,6 +221,19 @@ describe.each<[string, (cluster: api.EtcdCluster) => unknown]>([
       .then((fork) => fork.close());
     await expect(cluster.close()).rejects.toThrow('no client ever called this etcd');
   });
+});
+
+it.each([
+  ['does not count', false],
+  ['counts once it calls', true],
+])('a gRPC client that has connected %s', async (_, calls) => {
+  const etcd = await startEtcd();
+  const session = connectHttp2(etcd.clientUrls.join()).on('error', () => undefined);
+  await once(session, 'remoteSettings');
+  if (calls) await etcd.client.get('a');
+  await etcd.crash();
+  const verdict = await etcd.close().then(() => 'passed', String);
+  expect(verdict).toMatch(calls ? 'passed' : 'no client ever called');
 });
 
 it('a client that only a cut link has refused counts as a client', async () => {
@@ -247,6 +304,17 @@ it.each(['cluster', 'member'])(
     expect(await cluster.dump()).not.toHaveProperty('b');
   },
 );
+
+it('a client of the v2 API discovers only the URLs of its link', async () => {
+  await using cluster = await startCluster(2, { enableV2: true });
+  for (const { clientUrls } of [await cluster.link(), cluster]) {
+    const text = async (path: string) => (await fetch(`${clientUrls[0]}/v2/${path}`)).text();
+    for (const path of ['machines', 'members']) {
+      const urls = (await text(path)).match(/http:[^", ]+/g) ?? [];
+      expect(urls).toEqual(expect.arrayContaining([...clientUrls]));
+    }
+  }
+});
 
 describe('the downtime of a restart', () => {
   // The members' own clock measures it, and the kit's client is only a probe.
@@ -373,4 +441,20 @@ describe('etcd-node run --control', () => {
     );
     expect([code, stderr.includes('was never hit')], stderr).toEqual([expected, expected === 1]);
   });
+});
+
+it.each([
+  ['is applied after a short partition', '300ms', { a: 'late', b: '' }],
+  ['is lost in a long one', '6s', { b: '' }],
+])('a write that a member has forwarded %s', async (_, duration, expected) => {
+  await using cluster = await startCluster(3, { time: 'manual', skippedOutages: 'ignore' });
+  const { client, name } = await cluster.follower();
+  await client.get('a');
+  const partition = cluster.isolate(name);
+  await expect(client.put('a', 'late', { timeoutMs: 200 })).rejects.toThrow();
+  await cluster.advance(duration);
+  partition.clear();
+  await cluster.leader();
+  await client.put('b', '');
+  expect(await cluster.dump()).toEqual(expected);
 });

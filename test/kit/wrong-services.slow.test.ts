@@ -1,110 +1,14 @@
 // Without any option, the kit fails the test of a wrong service, and passes that of the right one.
-// pytest's case, a lease that is never renewed, is in fixtures/python/tests/test_plugin.py.
+// Go's etcd gives the same verdicts.
 import assert from 'node:assert/strict';
-import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import {
-  ClientError,
-  connect,
-  key,
-  op,
-  type SimulationOptions,
-  simulate,
-  startCluster,
-  startEtcd,
-} from '../../src/index.ts';
-import { gatewayPut, post } from '../support/post.ts';
+import { ClientError, op, type SimulationOptions, simulate } from '../../src/index.ts';
+import { EMBEDDED, ETCD_3_7 } from '../support/etcd-programs.ts';
 import { runnerProject } from '../support/runners.ts';
+import { SERVICES } from './services.ts';
 
 /** Repeats the right services, ten at a time, to look for false alarms on a busy machine. */
 const RUNS = Number(process.env['RIGHT_SERVICE_RUNS'] ?? 1);
-
-/** A user's test, which throws if it fails, and the error that the wrong service must cause. */
-type Story = readonly [name: string, test: (isRight: boolean) => Promise<unknown>, error: RegExp];
-
-const puts = (to: Parameters<typeof gatewayPut>[0]): Promise<boolean> =>
-  gatewayPut(to, 'alive').then(
-    ({ ok }) => ok,
-    () => false,
-  );
-
-async function readsGatewayError(isRight: boolean): Promise<void> {
-  await using etcd = await startEtcd();
-  const response = await post(etcd, 'kv/put', { key: btoa('a'), lease: '12345' });
-  const body = (await response.json()) as Record<string, unknown>;
-  assert.match(
-    String(body[isRight ? 'message' : 'error']),
-    /lease not found/,
-    'it misses the error',
-  );
-}
-
-async function queuesJobs(isRight: boolean): Promise<void> {
-  await using etcd = await startEtcd();
-  await using client = connect(etcd.clientUrls);
-  await client.get('a');
-  for (let round = 0; round < 40; round++) {
-    const writes = [];
-    for (const job of '12345') {
-      writes.push(client.put(`jobs/${job}`, 'queued'));
-      if (isRight) await writes.at(-1);
-    }
-    const revisions = (await Promise.all(writes)).map(({ revision }) => revision);
-    assert.deepEqual(
-      revisions,
-      revisions.toSorted((a, b) => a - b),
-      'the jobs are out of order',
-    );
-  }
-}
-
-async function readsOwnCache(isRight: boolean): Promise<void> {
-  await using cluster = await startCluster(3);
-  await using client = connect(cluster.clientUrls);
-  const cache = await client.mirror({ prefix: 'app/' });
-  for (let round = 0; round < 20; round++) {
-    await client.put('app/a', `${round}`);
-    if (isRight) await expect.poll(() => cache.get('app/a'), { interval: 1 }).toBe(`${round}`);
-    assert.equal(cache.get('app/a'), `${round}`, 'the cache is stale');
-  }
-}
-
-async function writesInFailover(isRight: boolean): Promise<void> {
-  await using cluster = await startCluster(3);
-  const leader = await cluster.leader();
-  const follower = cluster.member(cluster.names.find((name) => name !== leader.name) ?? '');
-  assert.ok(await puts(follower));
-  await cluster.crash(leader.name);
-  while (!(await puts(follower))) assert.ok(isRight, 'it dies of the error');
-}
-
-async function outlastsRestart(isRight: boolean): Promise<void> {
-  await using etcd = await startEtcd();
-  await using client = connect(etcd.clientUrls);
-  await client.watch('config').ready();
-  const restart = etcd.restart();
-  await etcd.waitForCall({ method: 'watchEnd' });
-  let errors = 0;
-  for (; !(await puts(etcd)); await setTimeout(200)) errors++;
-  await restart;
-  assert.ok(isRight || errors < 5, 'it exits after five errors in a row');
-}
-
-async function writesAsOwner(isRight: boolean): Promise<void> {
-  await using etcd = await startEtcd();
-  const { client } = await etcd.link();
-  const lease = await client.lease(300);
-  const { revision } = await client.put('owner', 'a', { lease });
-  await etcd.expireLeases({ key: 'owner' });
-  const fences = isRight ? [key('owner').modRevision('=', revision)] : [];
-  if (!lease.signal.aborted)
-    await client
-      .txn()
-      .if(...fences)
-      .do(op.put('result', 'a'))
-      .commit();
-  assert.deepEqual(await etcd.dump(), {}, 'it writes without its lease');
-}
 
 const SHORT = { duration: '15s', shrink: false } as const;
 const PATIENT = { repeatable: true, timeoutMs: 120_000 };
@@ -192,17 +96,7 @@ function simulatedTypo(isRight: boolean): Promise<unknown> {
   });
 }
 
-describe.each<Story>([
-  ['reads an error of the gateway', readsGatewayError, /misses the error/],
-  ['queues jobs in order', queuesJobs, /out of order/],
-  ['reads its cache after its put', readsOwnCache, /cache is stale/],
-  ['writes during a failover', writesInFailover, /dies of the error/],
-  ['keeps a watch open during a restart', outlastsRestart, /five errors/],
-  ['writes while it believes that it has a lease', writesAsOwner, /without its lease/],
-  ['keeps a cache in a simulation', simulatedCache, /cache is stale/],
-  ['moves jobs in a simulation', simulatedMover, /job is lost/],
-  ['swallows its errors in a simulation', simulatedTypo, /no worker made a call/],
-])('a service that %s', (_, test, error) => {
+function judge(test: (isRight: boolean) => Promise<unknown>, error: RegExp): void {
   it('fails if it is wrong', () => expect(test(false)).rejects.toThrow(error));
   it('passes if it is right', async () => {
     for (let left = RUNS; left > 0; left -= 10) {
@@ -212,7 +106,20 @@ describe.each<Story>([
       expect(runs.filter(({ status }) => status === 'rejected')).toEqual([]);
     }
   });
+}
+
+describe.each(SERVICES)('a service that $does', ({ test, error }) => {
+  describe('on the embedded server', () => judge((isRight) => test(EMBEDDED, isRight), error));
+  describe("on Go's etcd", { tags: 'ci-long' }, () =>
+    judge((isRight) => test(ETCD_3_7, isRight), error),
+  );
 });
+
+describe.each([
+  ['keeps a cache', simulatedCache, /cache is stale/],
+  ['moves jobs', simulatedMover, /job is lost/],
+  ['swallows its errors', simulatedTypo, /no worker made a call/],
+])('a simulated service that %s', (_, test, error) => judge(test, error));
 
 const MISSED = `import { afterEach, describe, it } from 'node:test';
 import { startEtcd } from 'etcd-node';

@@ -3,6 +3,7 @@ import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { ETCD_3_4, ETCD_3_7 } from '../support/etcd-programs.ts';
 import { commandsOf, firstCode } from '../support/markdown.ts';
 import { run } from './installation.ts';
 
@@ -106,5 +107,84 @@ describe('a Go module', () => {
     const script = `export GOPROXY=off; go mod init user
       go mod edit -replace example.com/app=../library; go mod tidy; cat go.mod`;
     expect(await shell(script, importer)).toContain('require example.com/app');
+  });
+});
+
+describe("the first page's failover test on Go's etcd", async () => {
+  const firstPage = await readFile('docs/testing/README.md', 'utf8');
+  const goModules = ['go.mod', 'go.sum'].map((name) => `'${resolve('examples/go', name)}'`);
+  const languages = [
+    {
+      language: 'js',
+      file: 'failover.test.mjs',
+      setUp: `npm pack --ignore-scripts --silent '${process.cwd()}'; npm init -y; npm install ./*.tgz etcd3`,
+      command: 'node --test --test-reporter=tap',
+      passed: /# pass 1\n.*# skipped 0/s,
+      mistake: ['.catch(() => {})', '.catch(() => (isStopped = true))'],
+      embeddedOnly: ['await kit.cluster.leader(); //', 'kit.cluster.fail(); //'],
+      skipped: /# pass 0\n.*# (skipped|todo) 1/s,
+    },
+    {
+      language: 'python',
+      file: 'test_failover.py',
+      setUp: 'python3 -m venv .venv; .venv/bin/pip install -q /path/to/*.whl etcd3gw',
+      command: '.venv/bin/pytest -rs',
+      passed: /1 passed/,
+      mistake: ['suppress(Etcd3Exception)', 'suppress()'],
+      embeddedOnly: ['etcd_cluster.leader()  #', 'etcd_cluster.fail()  #'],
+      skipped: /1 skipped/,
+    },
+    {
+      language: 'go',
+      file: 'app_test.go',
+      setUp: `cp ${goModules.join(' ')} .; go mod edit -module example.com/app
+        tar xzf /path/to/etcd-v*.tar.gz; etcd-v*/etcd go-package internal/etcdtest; go mod tidy`,
+      command: 'go test -v .',
+      passed: /--- PASS/,
+      mistake: [
+        '\t\t}\n\t\tcancel()',
+        '\t\t} else {\n\t\t\tcancel()\n\t\t\treturn\n\t\t}\n\t\tcancel()',
+      ],
+      embeddedOnly: ['cluster.Leader(t) //', 'cluster.Fail(t, etcdtest.CallFault{}) //'],
+      skipped: /--- SKIP/,
+    },
+  ] as const;
+
+  describe.each(languages)('in $language', (each) => {
+    const project = join(root, `failover-${each.language}`);
+    const test = firstCode(firstPage, each.language, {});
+    const runOn = async (program: string, [from, to]: readonly [string, string] = ['', '']) => {
+      expect(test).toContain(from);
+      await writeFile(join(project, each.file), test.replace(from, to));
+      return shell(`ETCD_NODE_PROGRAM='${program}' ${each.command} 2>&1`, project);
+    };
+    beforeAll(async () => {
+      await mkdir(project);
+      await shell(each.setUp, project);
+    }, 600_000);
+
+    it.each([
+      ['3.4', ETCD_3_4],
+      ['3.7', ETCD_3_7],
+    ])("passes on %s, and fails with the members' log for a wrong service", async (_, program) => {
+      expect(await runOn(program)).toMatch(each.passed);
+      // Only Go's etcd names a Go file in its log.
+      await expect(runOn(program, each.mistake)).rejects.toMatchObject({
+        stdout: expect.stringMatching(/m\d \{"level":.*\.go:\d+.*elected leader/),
+      });
+    });
+
+    it('is skipped with the reason if it needs the embedded server', async () => {
+      const output = await runOn(ETCD_3_7, each.embeddedOnly);
+      expect(output).toMatch(each.skipped);
+      expect(output).toContain('fail() needs the embedded server');
+    });
+
+    it('fails if the program is missing, even after a pass on the embedded server', async () => {
+      expect(await runOn('')).toMatch(each.passed);
+      await expect(runOn(join(root, 'missing'))).rejects.toMatchObject(
+        failure('stdout', 'there is no such program'),
+      );
+    });
   });
 });

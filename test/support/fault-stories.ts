@@ -1,21 +1,12 @@
 // The client's guarantees when a member crashes mid-call, for each kind of call: reads succeed,
 // acknowledged writes persist, and an unknown outcome is reported as such.
 import { setTimeout as pause } from 'node:timers/promises';
-import { expect, it } from 'vitest';
-import { ClientError, connect, type EtcdClient, key, op, type Watcher } from '../../src/index.ts';
+import { expect } from 'vitest';
+import { ClientError, type EtcdClient, key, op, type Watcher } from '../../src/index.ts';
 
-export interface Mortal {
-  readonly urls: readonly string[];
-  /** Crashes the leader and restarts it. */
-  strike(): Promise<void>;
-  close(): Promise<void>;
-}
-
-const STRIKES = 2;
 const PAIRS = 40;
 /** How many calls of each kind must return before, between and after the faults. */
 const CALLS = 2;
-const PATIENCE_MS = 60_000;
 
 /** Asserts that a failed write is reported as unsent, or as having an unknown outcome. */
 function expectWriteError(error: unknown): void {
@@ -204,25 +195,4 @@ export async function callsDuring(
   const { revision: last } = await client.put('last', '', { repeatable: true });
   const seen = await eventsThrough(watcher, last);
   expect(seen).toEqual(await eventsThrough(client.watch({ prefix: '' }, { from: revision }), last));
-}
-
-export function faultStories(name: string, open: () => Promise<Mortal>): void {
-  it(
-    `${name}: each kind of call survives members that are killed during it`,
-    async () => {
-      const subject = await open();
-      try {
-        await using client = connect(subject.urls, { timeoutMs: PATIENCE_MS });
-        await using other = connect(subject.urls, { timeoutMs: PATIENCE_MS });
-        await callsDuring(
-          client,
-          other,
-          Array.from({ length: STRIKES }, () => () => subject.strike()),
-        );
-      } finally {
-        await subject.close();
-      }
-    },
-    2 * PATIENCE_MS,
-  );
 }

@@ -82,10 +82,11 @@ export async function runnerProject(runner: string, files: Readonly<Record<strin
 
   return {
     cwd,
+    adapt: (source: string): string => adapt(source, name),
     /** Rejects unless the runner exits by itself. */
-    async run() {
+    async run(variables: NodeJS.ProcessEnv = {}) {
       const { VITEST: _, FORCE_COLOR: __, ...inherited } = process.env;
-      const options = { cwd, env: { ...inherited, NO_COLOR: '1' }, timeout: 200_000 };
+      const options = { cwd, env: { ...inherited, ...variables, NO_COLOR: '1' }, timeout: 200_000 };
       const {
         stdout,
         stderr,
@@ -104,6 +105,7 @@ export async function runnerProject(runner: string, files: Readonly<Record<strin
         output: `${stdout}${stderr}`,
         passed: titles('passed'),
         failed: titles('failed'),
+        skipped: [...titles('skipped'), ...titles('pending')],
       };
     },
     [Symbol.asyncDispose]: () => rm(root, { recursive: true }),

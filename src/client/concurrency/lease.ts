@@ -100,7 +100,7 @@ export class Lease implements AsyncDisposable {
     checkOptions('revoke', options);
     this.#end(new LeaseEndedError('the lease was revoked'));
     // Retrying is safe: the server chose the ID, so a late attempt cannot revoke another lease.
-    const retried = { ...options, repeatable: options?.repeatable ?? true };
+    const retried = { ...options, repeatable: options?.repeatable ?? true, retriesSilently: true };
     try {
       await this.#requester.call(unaryMethods.leaseRevoke, { id: this.id as LeaseId }, retried);
     } catch (error) {
@@ -135,7 +135,12 @@ export class Lease implements AsyncDisposable {
       this.#renewAfter(retryMs);
       this.#renewalAbort ??= new AbortController();
       const timeoutMs = (retryMs * RETRIES_PER_TTL) / 2;
-      const options = { signal: this.#renewalAbort.signal, timeoutMs, isBackground: true };
+      const options = {
+        signal: this.#renewalAbort.signal,
+        timeoutMs,
+        isBackground: true,
+        series: `lease ${this.id}`,
+      };
       // A failed renewal is ignored: if no attempt succeeds, the expiry timer aborts `signal`.
       this.renew(options).catch(() => undefined);
     });

@@ -39,6 +39,9 @@ class SharedKeyState {
   sweep: AbortController | null = null;
 }
 
+/** The comparisons of each transaction here make a retry harmless. */
+const IDEMPOTENT = { repeatable: true, retriesSilently: true } as const;
+
 /** The shared state of each key, by lease and then by the key with its namespace prefix. */
 const sharedByLease = new WeakMap<Lease, Map<string, SharedKeyState>>();
 
@@ -81,7 +84,7 @@ export class QueueKey {
       .if(onlyIfEmpty ? isEmpty : keyIs(this.key).isMissing())
       .do(op.put(this.key, value, { lease: this.#lease }))
       .else(op.get(this.key));
-    const options = { signal, repeatable: true, onUnanswered: () => void shared.unanswered++ };
+    const options = { signal, ...IDEMPOTENT, onUnanswered: () => void shared.unanswered++ };
     return this.#enqueueWrite({ signal }, async () => {
       shared.entering++;
       try {
@@ -121,7 +124,7 @@ export class QueueKey {
           .if(is.createRevision('=', this.revision), is.modRevision('=', shared.modRevision))
           .do(op.put(this.key, bytes, { lease: this.#lease }))
           .else(op.get(this.key))
-          .commit({ ...options, timeoutMs: deadline - waits.now(), repeatable: true });
+          .commit({ ...options, timeoutMs: deadline - waits.now(), ...IDEMPOTENT });
         if (outcome.succeeded) {
           shared.modRevision = outcome.revision;
           return true;
@@ -224,7 +227,7 @@ export class QueueKey {
       .if(keyIs(this.key).createRevision('=', createRevision))
       .do(op.delete(this.key))
       .else(op.get(this.key))
-      .commit({ ...options, repeatable: true });
+      .commit({ ...options, ...IDEMPOTENT });
     if (shared.createRevision === createRevision) shared.createRevision = 0;
     return { found: outcome.succeeded ? null : outcome.results[0], revision: outcome.revision };
   }

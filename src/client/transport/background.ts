@@ -9,6 +9,16 @@ export const BACKGROUND_HEADER = 'etcd-node-background';
 export const SINGLE_REQUEST_HEADER = 'etcd-node-single-request';
 /** Identifies all attempts of one call, and all watch streams, of one of the kit's own clients. */
 export const CALL_ID_HEADER = 'etcd-node-call-id';
+/** Marks a call of such a client whose caller cannot notice a retry, even after a lost response. */
+export const SILENT_RETRY_HEADER = 'etcd-node-silent-retry';
+
+/** How the retries of a call appear to the application. */
+export interface RetryTraits {
+  /** A retry has no further effect, and returns the same result. */
+  readonly retriesSilently?: boolean;
+  /** Calls with the same series are attempts of one operation, such as a lease's renewals. */
+  readonly series?: string;
+}
 
 /**
  * The prefix that marks one request as a background request: protobuf field 2047, which servers

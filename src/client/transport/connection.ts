@@ -109,7 +109,7 @@ export class Connection implements Streamer {
     const bytes = this.#encode(method, request);
     const isUnsafeToRetry = method.isRepeatable && this.#late.isUnsafeToRetry(method.path, bytes);
     const sent = isUnsafeToRetry ? { ...method, isRepeatable: false } : method;
-    const mark = this.runtime.markCall?.();
+    const mark = this.runtime.markCall?.(options);
     const response = await this.#withRetries(sent, options, (link, metadata, attempt) =>
       this.#sendUnary(link, method, bytes, mark ? { ...metadata, ...mark } : metadata, attempt),
     );

@@ -6,7 +6,7 @@
 import { ValueError } from '../../base/value-error.ts';
 import { millisecondsOf } from '../../config/durations.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
-import type { EmbeddedEtcd } from '../embed/member.ts';
+import type { MemberHandle } from '../embed/member.ts';
 import { SIZE } from '../embed/remote/schemas.ts';
 import { ControlError } from './errors.ts';
 
@@ -39,7 +39,7 @@ export function checkEffect(name: string, object: object, body: Body): void {
     if (!isMet) throw new ValueError(`${name} needs ${what}`);
   };
   const checkRunning = (): void => {
-    if (body.name === undefined) (object as EmbeddedEtcd).checkRunning();
+    if (body.name === undefined) (object as MemberHandle).checkRunning();
     else cluster.member(body.name);
   };
   switch (name) {

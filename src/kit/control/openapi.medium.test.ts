@@ -72,6 +72,7 @@ it('the control API serves every documented route, with the documented request a
     await on(store, 'restart');
   }
   const member = await on(cluster, 'leader');
+  await on(cluster, 'follower');
   const plain = await call('POST', '/stores', { time: null });
   for (const each of [plain, cluster, member, await on(plain, 'link')]) {
     const hold = await on(each, 'hold');
@@ -89,6 +90,7 @@ it('the control API serves every documented route, with the documented request a
   await on(holder, 'cut');
   await on(holder, 'expireLeases');
   for (const each of [plain, cluster]) {
+    await on(each, 'put', { key: 'b', value: { base64: '/w==' } });
     await gateway(each, 'lease/grant', { ID: 7, TTL: 60 });
     await gatewayPut(each, 'leased', { lease: 7 });
     await on(each, 'expireLeases', { key: 'leased', notifyHolder: true });

@@ -37,6 +37,7 @@ const CLUSTER_WIDE = [
   'reset',
   'checkpoint',
   'rewind',
+  'put',
   'serverLog',
   'stop',
   'crash',
@@ -68,17 +69,20 @@ const unhitFaults = about(
   { type: 'array', items: FAULT },
   'the faults that have tested nothing; a crash, stop, restart or skipped outage has the path of its store or cluster',
 );
+const program = optional('the etcd program that the members run; null for the embedded server');
 const orderSeed: Schema = {
   type: ['integer', 'null'],
-  description: 'the seed in use, to print if a test fails; null with behaveAs etcd-node',
+  description:
+    "the seed in use, to print if a test fails; null with behaveAs etcd-node, or on Go's etcd",
 };
 
 /** The response schema of each resource. */
 export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
-  store: allOf({ ...ENDPOINT, orderSeed, unhitFaults }),
+  store: allOf({ ...ENDPOINT, program, orderSeed, unhitFaults }),
   cluster: allOf({
     ...ENDPOINT,
     names: about(TEXTS, 'the names of all members'),
+    program,
     orderSeed,
     unhitFaults,
   }),

@@ -10,6 +10,7 @@ import { after, systemClock } from '../../platform/clock.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
 import { startEtcd } from '../embed/member.ts';
 import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
+import { EmbeddedOnlyError } from '../embedded-only/error.ts';
 import { ControlError } from './errors.ts';
 import { OPENAPI_PATH, openApi } from './openapi.ts';
 import { PROCESS_ROUTES, ProcessState } from './process-routes.ts';
@@ -145,6 +146,7 @@ function statusOf(error: unknown): ControlError['status'] {
   if (error instanceof ControlError) return error.status;
   if (error instanceof ValueError) return 400;
   if (error instanceof UnhitFaultError) return 422;
+  if (error instanceof EmbeddedOnlyError) return 501;
   return [AssertionError, TypeError, RangeError].some((bug) => error instanceof bug) ? 500 : 409;
 }
 

@@ -76,6 +76,8 @@ async function start({ own, options, call }: Arguments<Own>): Promise<Etcd> {
     startEtcd({
       listenClientUrls: [`http://127.0.0.1:${chosen}`],
       memory: !options.dataDir && !options.walDir,
+      // The variable ETCD_NODE_PROGRAM is for tests, and must not hand this data to another program.
+      program: '',
       extUi: true,
       keepAlive: true,
       log: 'error',

@@ -5,6 +5,7 @@ import { orderSeedLine } from '../../config/order-seed.ts';
 import { runChild } from '../../platform/child.ts';
 import { parentExit } from '../../platform/parent.ts';
 import { stdio } from '../../platform/stdio.ts';
+import type { EtcdCluster } from '../embed/cluster.ts';
 import { usageError, withArguments } from './arguments.ts';
 import { syntaxOf, withCluster } from './test-cluster.ts';
 
@@ -29,10 +30,14 @@ export function run(words: readonly string[]): Promise<number> {
       const code = await Promise.race([runChild(program, args, env, orphaned), stopped]);
       // Print the order seed only if the program used this cluster. Stores that it started through
       // the control API have their own seeds.
-      const { dropped, entries } = cluster.callLog();
-      const wasUsed = dropped > 0 || entries.some(({ type }) => type === 'call');
-      if (code !== 0 && wasUsed) stdio.err(orderSeedLine(cluster.orderSeed));
+      if (code !== 0 && mayHaveBeenCalled(cluster)) stdio.err(orderSeedLine(cluster.orderSeed));
       return code;
     });
   });
+}
+
+function mayHaveBeenCalled(cluster: EtcdCluster): boolean {
+  if (cluster.program !== null) return true;
+  const { dropped, entries } = cluster.callLog();
+  return dropped > 0 || entries.some(({ type }) => type === 'call');
 }

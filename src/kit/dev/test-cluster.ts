@@ -24,6 +24,7 @@ import { ENV, OMIT_ENV, type Variables, variablesOf } from './variables.ts';
 interface ClusterFlags
   extends KitFlags,
     Required<Pick<ClusterOptions, 'tls' | 'auth' | 'time' | 'host' | 'ports'>> {
+  readonly etcd: string;
   readonly downtime: string;
   readonly 'unhit-faults': (typeof VERDICTS)[number];
   readonly 'skipped-outages': (typeof VERDICTS)[number];
@@ -73,6 +74,9 @@ export function syntaxOf(use: string, long: string): Syntax<ClusterFlags> {
     long: `${long}\nServer flags (see ${programName()} --help) apply to every member.`,
     ownFlags: {
       ...KIT_FLAGS,
+      etcd: anyText(
+        'run this etcd program as the members (default ETCD_NODE_PROGRAM); sets ETCD_NODE_PROGRAM',
+      ),
       members: wholeNumber(1, 9, 'number of members, up to 9 (default 1)'),
       port: wholeNumber(
         0,
@@ -134,6 +138,7 @@ export async function withCluster(
   use: (variables: Variables, cluster: EtcdCluster) => Promise<number>,
 ): Promise<number> {
   const {
+    etcd: program,
     members = 1,
     port: clientPort = 0,
     env = {},
@@ -154,6 +159,7 @@ export async function withCluster(
   const defaults = {
     ...options,
     ...kitOptionsOf(kit),
+    ...(program !== undefined && { program }),
     keepAlive: true,
     ...(control ? { onFatal, keepLog: true } : {}),
   };

@@ -48,7 +48,7 @@ export const OMIT_ENV: OwnFlag<readonly string[]> = {
 
 /** Returns the program's environment variables. `control` is null without the control API. */
 export function variablesOf(
-  { clientUrls, caFile, connectOptions }: EtcdCluster,
+  { clientUrls, caFile, connectOptions, program }: EtcdCluster,
   control: Readonly<Record<'url' | 'token' | 'path', string>> | null,
   { env, omitted }: { env: Readonly<Record<string, string>>; omitted: readonly string[] },
 ): Variables {
@@ -75,6 +75,7 @@ export function variablesOf(
   const placeholders = new Map(Object.entries({ url, host, port, ...standard }));
   return {
     ...standard,
+    ...(program !== null && { ETCD_NODE_PROGRAM: program }),
     // Omitted variables are unset, because an inherited value would point at some other etcd.
     ...Object.fromEntries(omitted.map((name) => [name, undefined])),
     ...Object.fromEntries(

@@ -1,8 +1,9 @@
 /** Allocates the ports of members and links, and rewrites URL hosts for use in containers. */
 
 import { once } from 'node:events';
-import { createServer } from 'node:net';
+import { type AddressInfo, createServer } from 'node:net';
 import { parsePortRange } from '../../config/port-range.ts';
+import { splitUrl } from '../../config/url.ts';
 import { ListenError } from '../../server/front/listener.ts';
 import { isReservable, type Reservation, reservePort } from './port-reservation.ts';
 
@@ -71,6 +72,17 @@ export class Ports {
     if (reservation === null) return urls;
     this.#reservations.push(reservation);
     return [`${url.slice(0, -1)}${reservation.port}`];
+  }
+
+  /** Replaces port 0 in `url` with a free port, for a program that cannot report its own choice. */
+  async choose(url: string): Promise<string> {
+    const [reserved = url] = await this.reserve([url]);
+    if (!reserved.endsWith(':0')) return reserved;
+    const server = createServer();
+    await once(server.listen(0, splitUrl(url).host), 'listening');
+    const { port } = server.address() as AddressInfo;
+    await once(server.close(), 'close');
+    return `${url.slice(0, -1)}${port}`;
   }
 
   release(): void {

@@ -1,4 +1,4 @@
-/** `startCluster`: several ordinary members in one process, connected over loopback. */
+/** `startCluster`: several ordinary members, connected over loopback. */
 
 import { join } from 'node:path';
 import { must } from '../../base/assert.ts';
@@ -8,27 +8,25 @@ import type { EtcdClient } from '../../client/client.ts';
 import type { Text } from '../../client/kv/pairs.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
 import type { WatchEvent } from '../../client/watch/watch.ts';
-import { MemberChanges } from '../../cluster/member-changes.ts';
 import { checkFields } from '../../config/check-fields.ts';
 import { delayOf } from '../../config/durations.ts';
-import { silentLog } from '../../log/log.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls } from './calls/types.ts';
 import type { DiskFault } from './faults/disk.ts';
-import type { PeerRule } from './faults/peers.ts';
-import { Group } from './group/group.ts';
+import type { PeerRule } from './faults/peer-faults.ts';
+import type { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
 import { membersToStart, type StoredMembers, writeMembersFile } from './group/members-file.ts';
-import { hasQuorum, isRejoining, leaderOf } from './group/quorum.ts';
+import { hasQuorum } from './group/quorum.ts';
 import type { ServerLog } from './group/server-logs.ts';
 import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
-import { EmbeddedEtcd, type Etcd } from './member.ts';
+import { type Etcd, MemberHandle } from './member.ts';
+import { embedded, openGroup } from './open-group.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
 import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
 import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
 import type { KeyScope } from './state/key-scope.ts';
-import { withLocalClient } from './state/local-client.ts';
 
 /**
  * Options for every member; the cluster chooses names and URLs. `heartbeatInterval` and
@@ -48,7 +46,7 @@ export type ClusterOptions = Omit<
 >;
 
 /**
- * A cluster in this process, returned by `startCluster`. Every method that takes a member name
+ * A cluster, returned by `startCluster`. Every method that takes a member name
  * fails with a `ValueError` if the name is unknown.
  */
 export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
@@ -67,6 +65,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * it as the option `orderSeed` to repeat the same choices.
    */
   readonly orderSeed: number | null;
+  /** The etcd program that the members run, or null if they run in this process. */
+  readonly program: string | null;
   /**
    * Returns a running member.
    *
@@ -93,6 +93,12 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * @throws `Error` if there is no leader after ten election timeouts.
    */
   leader(): Promise<Etcd>;
+  /**
+   * Waits like `leader`, and returns a voting member that follows the leader.
+   *
+   * @throws `ValueError` if there is none, as in a cluster of one.
+   */
+  follower(): Promise<Etcd>;
   /** Shuts a member down, and closes its own `client`. A leader transfers its leadership first. */
   stop(name: string): Promise<void>;
   /**
@@ -232,14 +238,14 @@ export async function startCluster(
   // client timeouts that a real election causes.
   const isFast = plan.kit.time !== 'manual' && plan.settings.extBehaveAs !== '3.7';
   const pace = plan.isInMemory && isFast ? FAST : {};
-  return EmbeddedCluster.start(size, { ...plan, settings: { ...pace, ...plan.settings } });
+  return ClusterHandle.start(size, { ...plan, settings: { ...pace, ...plan.settings } });
 }
 
 const CUT = { loss: 1, delayMs: 0 } as const;
 
-export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
+export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   readonly #group: Group;
-  readonly #handles = new Map<Host, EmbeddedEtcd>();
+  readonly #handles = new Map<Host, MemberHandle>();
   /**
    * The latest partition, and the latest `disturb` fault of each direction (keyed by `from to`). A
    * new fault clears the previous one with the same key.
@@ -248,9 +254,9 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   #client: EtcdClient | null = null;
   #lastNumber = 0;
 
-  static async start(size: number, plan: Plan): Promise<EmbeddedCluster> {
+  static async start(size: number, plan: Plan): Promise<ClusterHandle> {
     const members = membersToStart(plan.settings.dataDir, size);
-    const cluster = new EmbeddedCluster(new Group(plan, true));
+    const cluster = new ClusterHandle(await openGroup(plan, true));
     for (const entry of members) cluster.#addHost(entry);
     try {
       await cluster.#group.start();
@@ -263,8 +269,12 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   private constructor(group: Group) {
-    super(group.calls, {});
+    super(group, {});
     this.#group = group;
+  }
+
+  get group(): Group {
+    return this.#group;
   }
 
   protected checkCan(use: string): void {
@@ -276,7 +286,7 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   get clientUrls(): readonly string[] {
-    return this.#group.hosts.flatMap(({ running, clientUrls }) => (running ? clientUrls : []));
+    return this.#group.hosts.flatMap(({ isRunning, clientUrls }) => (isRunning ? clientUrls : []));
   }
 
   get client(): EtcdClient {
@@ -291,18 +301,22 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return this.#group.orderSeed;
   }
 
+  get program(): string | null {
+    return this.#group.plan.program;
+  }
+
   get caFile(): string | null {
     return this.#group.certificate?.caFile ?? null;
   }
 
   member(name: string): Etcd {
     const host = this.#host(name);
-    this.#group.memberOf(host);
+    this.#group.checkRunning(host);
     return this.#handle(host);
   }
 
-  advance(duration: string | number): Promise<void> {
-    return this.#group.advance(duration);
+  async advance(duration: string | number): Promise<void> {
+    return embedded(this.#group, 'advance()').advance(duration);
   }
 
   expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]> {
@@ -310,38 +324,41 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   async leader(): Promise<Etcd> {
+    return this.#handle(await this.#leader());
+  }
+
+  async follower(): Promise<Etcd> {
+    const group = this.#group;
+    const leader = await this.#leader();
+    const follows = (host: Host): boolean =>
+      host !== leader &&
+      host.raft?.lead === leader.memberId &&
+      !host.raft.isLearner &&
+      hasQuorum(group, host);
+    const follower = group.hosts.find(follows);
+    if (follower === undefined) throw new ValueError(`${leader.name} has no follower`);
+    return this.#handle(follower);
+  }
+
+  async #leader(): Promise<Host> {
     const group = this.#group;
     group.checkOpen();
-    const commit = leaderOf(group)?.running?.replica.commit ?? 0;
-    const haveRejoined = (): boolean => {
-      const leader = leaderOf(group);
-      return (
-        leader !== undefined &&
-        !group.hosts.some((host) => isRejoining(group, host, leader, commit))
-      );
-    };
-    const followed = async (): Promise<Host> => {
-      await this.#leader();
-      // Wait at most one election timeout. Rejoining takes one heartbeat unless a disk is slow.
-      await group.poll(haveRejoined, 1);
-      return this.#leader();
-    };
-    const leader = await group.time.during(followed());
-    const cutOff = group.hosts.filter((host) => host.running !== null && !hasQuorum(group, host));
+    const leader = await group.time.during(group.followed());
+    const cutOff = group.hosts.filter((host) => host.isRunning && !hasQuorum(group, host));
     group.clients.avoid(cutOff.flatMap(({ clientUrls }) => clientUrls));
-    return this.#handle(leader);
+    return leader;
   }
 
   async stop(name: string): Promise<void> {
     const host = this.#host(name);
-    if (host.running !== null) this.#group.noteOutage(host, 'stop');
+    if (host.isRunning) this.#group.noteOutage(host, 'stop');
     await this.#handle(host).close();
   }
 
   crash(name: string): Promise<void> {
     return this.#group.promptly(async () => {
       const host = this.#host(name);
-      this.#group.memberOf(host);
+      this.#group.checkRunning(host);
       this.#group.noteOutage(host, 'crash');
       await Promise.all([host.crash(), this.#handle(host).closeClient()]);
     });
@@ -358,7 +375,7 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   async addMember(options: { readonly isLearner?: boolean } = {}): Promise<Etcd> {
     checkFields('addMember()', options, { isLearner: 'a boolean' });
     return this.#group.exclusively(async () => {
-      const leader = await this.#leader();
+      const leader = await this.#group.elected();
       const host = this.#addHost({ name: `m${this.#lastNumber + 1}` });
       try {
         await this.#join(host, leader, options.isLearner ?? false);
@@ -366,7 +383,6 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
         await this.#dropHost(host);
         throw error;
       }
-      this.#group.outages.added(host);
       await this.#membersChanged();
       return this.#handle(host);
     });
@@ -378,16 +394,10 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
       throw new ValueError('a new member could not reach the leader: clear the partition first');
     }
     await host.listen();
-    const { replica } = await group.catchUp(leader);
-    const { id } = await this.#changes(leader).add(host.peerUrls, isLearner);
-    await group.spread(group.memberOf(leader));
-    const urls = replica
-      .view()
-      .members.list()
-      .flatMap((member) => {
-        const name = member.id === id ? host.name : member.name || String(member.id);
-        return member.peerUrls.map((url) => `${name}=${url}`);
-      });
+    await group.catchUp(leader);
+    const urls = (await group.enlist(leader, host, isLearner)).flatMap(({ id, name, peerUrls }) =>
+      peerUrls.map((url) => `${host.peerUrls.includes(url) ? host.name : name || id}=${url}`),
+    );
     host.configure({ initialCluster: urls.join(','), initialClusterState: 'existing' });
     await group.startHost(host);
     await group.catchUp(host);
@@ -397,11 +407,10 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     const group = this.#group;
     return group.exclusively(async () => {
       const host = this.#host(name);
-      if ((await this.#leader()) === host) await this.#stepDown(host);
-      const leader = await this.#leader();
-      const { replica } = await group.catchUp(leader);
-      const id = must(host.memberId, 'the member has started');
-      if (!replica.view().members.isRemoved(id)) await this.#changes(leader).remove(id);
+      if ((await group.elected()) === host) await this.#stepDown(host);
+      const leader = await group.elected();
+      await group.catchUp(leader);
+      await group.delist(leader, host);
       await this.#dropHost(host);
       await host.wipe();
       await this.#membersChanged();
@@ -410,14 +419,14 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   async #stepDown(leader: Host): Promise<void> {
     const group = this.#group;
-    const { replica } = group.memberOf(leader);
     const successor = group.hosts.find(
-      (host) => host !== leader && hasQuorum(group, host) && !host.running?.replica.isLearner,
+      (host) => host !== leader && hasQuorum(group, host) && !host.raft?.isLearner,
     );
     if (successor === undefined) {
       throw new ValueError(`cannot remove ${leader.name}: it is the last voting member`);
     }
-    await replica.transferLeadership((await group.catchUp(successor)).memberId);
+    await group.catchUp(successor);
+    await group.transferLeadership(leader, successor);
   }
 
   partition(...groups: readonly (readonly string[])[]): Fault {
@@ -434,19 +443,20 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   isolate(name: string, options: { readonly clients?: boolean } = {}): Fault {
-    const { hasSockets } = this.#host(name).pause;
+    const { hasClients } = this.#host(name);
     checkFields('isolate()', options, { clients: 'a boolean' });
     const fault = this.#group.network.faults.add({
       ...CUT,
       covers: (from, to) => from === name || to === name,
       clientsOf: options.clients === true ? name : undefined,
     });
-    if (options.clients === true && hasSockets) fault.hits++;
+    if (options.clients === true && hasClients) fault.hits++;
     if (options.clients === true) fault.onClear(() => this.#group.clients.expectDisconnects());
     return this.logged(fault, 'isolate', name, options);
   }
 
   disturb(from: string, to: string, how: LinkFault): Fault {
+    embedded(this.#group, 'disturb()');
     checkFields('disturb()', how, { delay: null, loss: 'a number' });
     const { delay = 0, loss = 0 } = how;
     if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
@@ -475,51 +485,51 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   serverLog(): ServerLog {
-    return this.#group.logs.read();
+    return this.#group.serverLog();
   }
 
   beginCleanup(): void {
     this.#group.beginCleanup();
   }
 
-  checkFaults(): void {
-    this.#group.checkFaults();
-  }
-
   beginTest(): void {
-    this.#group.idleLeases.beginTest();
+    this.#group.beginTest();
   }
 
   endTest(): void {
-    this.#group.idleLeases.endTest();
+    this.#group.endTest();
   }
 
   heal(): void {
     this.#group.heal();
   }
 
-  checkpoint(scope?: KeyScope): Promise<Checkpoint> {
-    return this.#group.checkpoints.checkpoint(scope);
+  async checkpoint(scope?: KeyScope): Promise<Checkpoint> {
+    return embedded(this.#group, 'checkpoint()').checkpoints.checkpoint(scope);
   }
 
-  rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
-    return this.#group.checkpoints.rewind(checkpoint, options);
+  async rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
+    return embedded(this.#group, 'rewind()').checkpoints.rewind(checkpoint, options);
   }
 
   reset(): Promise<void> {
     return this.#group.reset();
   }
 
+  put(key: SeedValue, value: SeedValue): Promise<number> {
+    return this.#group.put(key, value);
+  }
+
   dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
-    return this.#read('dump()', dumpOf) as Promise<Record<string, Value>>;
+    return this.#group.readCurrent('dump()', dumpOf) as Promise<Record<string, Value>>;
   }
 
   history(key: Text): Promise<readonly WatchEvent[]> {
-    return this.#read('history()', (client) => client.history(key));
+    return this.#group.readCurrent('history()', (client) => client.history(key));
   }
 
   diff(from: number, to?: number): Promise<Record<string, Difference>> {
-    return this.#read('diff()', (client) => differences(client, from, to));
+    return this.#group.readCurrent('diff()', (client) => differences(client, from, to));
   }
 
   close(): Promise<void> {
@@ -531,26 +541,6 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
-  }
-
-  #read<T>(what: string, read: (client: EtcdClient) => Promise<T>): Promise<T> {
-    return this.#group.readCurrent(what, (member) => withLocalClient(member, read));
-  }
-
-  async #leader(): Promise<Host> {
-    const leader = await this.#group.poll(() => leaderOf(this.#group));
-    if (leader !== undefined) return leader;
-    throw new Error('no leader was elected: a majority must be running and connected');
-  }
-
-  /**
-   * Returns the object that changes the membership through `leader`. It skips etcd's strict
-   * reconfiguration check, which needs peers to have been connected for 5 s.
-   */
-  #changes(leader: Host): MemberChanges {
-    const { replica } = this.#group.memberOf(leader);
-    const { clock } = this.#group.time;
-    return new MemberChanges({ replica, strict: false, clock, log: silentLog() });
   }
 
   #addHost({ name, peerUrls }: StoredMembers[number]): Host {
@@ -599,8 +589,8 @@ export class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     throw new ValueError(`unknown member ${given}: the cluster has ${this.names.join(', ')}`);
   }
 
-  #handle(host: Host): EmbeddedEtcd {
-    const handle = this.#handles.get(host) ?? new EmbeddedEtcd(this.#group, host);
+  #handle(host: Host): MemberHandle {
+    const handle = this.#handles.get(host) ?? new MemberHandle(this.#group, host);
     this.#handles.set(host, handle);
     return handle;
   }

@@ -7,8 +7,7 @@ import { ValueError } from '../../base/value-error.ts';
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/transport/connection.ts';
 import type { FaultProxy } from '../../platform/fault-proxy.ts';
-import { ScopedCalls } from './calls/controls.ts';
-import type { Interceptor } from './calls/interceptor.ts';
+import { type CallSource, ScopedCalls } from './calls/controls.ts';
 import type { CallControls } from './calls/types.ts';
 import type { Detour } from './clients.ts';
 import { Pause } from './faults/pause.ts';
@@ -89,7 +88,7 @@ export interface ClientLink extends AsyncDisposable, CallControls {
 interface LinkParts {
   readonly name: string;
   readonly proxy: FaultProxy;
-  readonly calls: Interceptor;
+  readonly group: CallSource;
   /** Opens a proxy port that forwards to the member URL `target`, and returns that port's URL. */
   forward(target: string): Promise<string>;
   connect(urls: readonly string[], detour: Detour): EtcdClient;
@@ -114,7 +113,7 @@ export class Link extends ScopedCalls implements ClientLink {
   #isClosed = false;
 
   constructor(parts: LinkParts) {
-    super(parts.calls, { link: parts.name });
+    super(parts.group, { link: parts.name });
     this.name = parts.name;
     this.#parts = parts;
     this.#proxy = parts.proxy;

@@ -14,19 +14,21 @@ import type { Registry } from '../../metrics/prom-registry.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls } from './calls/types.ts';
 import type { DiskFault } from './faults/disk.ts';
-import { Group } from './group/group.ts';
+import type { EmbeddedGroup } from './group/embedded-group.ts';
+import type { EmbeddedHost } from './group/embedded-host.ts';
+import type { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
 import type { ServerLog } from './group/server-logs.ts';
 import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
+import { embedded, openGroup } from './open-group.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
 import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
 import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
 import type { KeyScope } from './state/key-scope.ts';
-import { withLocalClient } from './state/local-client.ts';
 
 /**
- * A member in this process, returned by `startEtcd` or `EtcdCluster.member`. Methods that need a
+ * A member, returned by `startEtcd` or `EtcdCluster.member`. Methods that need a
  * running member, such as `dump`, `fork` and `pause`, fail with a `ValueError` if it is stopped.
  */
 export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
@@ -53,6 +55,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * Pass it as the option `orderSeed` to repeat them. Null with `behaveAs: 'etcd-node'`.
    */
   readonly orderSeed: number | null;
+  /** The etcd program that the member runs, or null if it runs in this process. */
+  readonly program: string | null;
   /**
    * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
@@ -199,6 +203,7 @@ export type MembershipStep =
  * @throws `EngineError` if the data directory is in use.
  * @throws `TlsError` if a certificate or key is unusable.
  * @throws `BootstrapError` if the member cannot create or join its cluster.
+ * @throws `EmbeddedOnlyError` if an option does not work with `program`.
  * @example
  * ```ts
  * import { startEtcd } from 'etcd-node';
@@ -209,42 +214,51 @@ export type MembershipStep =
  * ```
  */
 export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
-  const group = new Group(withDefaultDataDir(planOf(options)), false);
+  const group = await openGroup(withDefaultDataDir(planOf(options)), false);
   const host = group.addHost();
   await group.start();
-  return new EmbeddedEtcd(group, host);
+  return new MemberHandle(group, host);
 }
 
 /** Implements `Etcd` for one member. The object stays valid across restarts and resets. */
-export class EmbeddedEtcd extends ScopedCalls implements Etcd {
+export class MemberHandle extends ScopedCalls implements Etcd {
   readonly name: string;
   readonly #group: Group;
   readonly #host: Host;
   /** The client is created on first use, so that it does not slow down the start. */
   #client: EtcdClient | null = null;
   /**
-   * The member instance at the time when `client` was closed, or null while the client is open.
-   * Once a restart has replaced that instance, the `client` getter creates a new client.
+   * The member's number of starts when `client` was closed, or null while the client is open. After
+   * a restart, the `client` getter creates a new client.
    */
-  #closedWith: Member | null = null;
+  #closedAt: number | null = null;
 
   constructor(group: Group, host: Host) {
-    super(group.calls, { member: host.name });
+    super(group, { member: host.name });
     this.name = host.name;
     this.#group = group;
     this.#host = host;
   }
 
+  get group(): Group {
+    return this.#group;
+  }
+
   get member(): Member {
-    return must(this.#host.latest, 'the member has started');
+    return must(this.#inside('member').host.latest, 'the member has started');
+  }
+
+  /** Returns the group and the host for `what`, which needs a member in this process. */
+  #inside(what: string): { group: EmbeddedGroup; host: EmbeddedHost } {
+    return { group: embedded(this.#group, what), host: this.#host as EmbeddedHost };
   }
 
   get memberId(): string {
-    return hexId(this.member.memberId);
+    return hexId(must(this.#host.memberId, 'the member has started'));
   }
 
   get clusterId(): string {
-    return hexId(this.member.clusterId);
+    return hexId(must(this.#host.clusterId, 'the member has started'));
   }
 
   get clientUrls(): readonly string[] {
@@ -256,17 +270,17 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   get isLeader(): boolean {
-    return this.#host.running?.replica.isLeader === true;
+    return this.#host.raft?.isLeader === true;
   }
 
   get client(): EtcdClient {
-    const { running } = this.#host;
-    if (this.#closedWith !== null && running !== null && running !== this.#closedWith) {
+    const { isRunning, starts } = this.#host;
+    if (this.#closedAt !== null && isRunning && starts !== this.#closedAt) {
       this.#client = null;
-      this.#closedWith = null;
+      this.#closedAt = null;
     }
     this.#client ??= this.#group.connect(this.clientUrls);
-    if (this.#closedWith !== null) void this.#client.close();
+    if (this.#closedAt !== null) void this.#client.close();
     return this.#client;
   }
 
@@ -278,12 +292,16 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
     return this.#group.orderSeed;
   }
 
+  get program(): string | null {
+    return this.#group.plan.program;
+  }
+
   get caFile(): string | null {
     return this.#group.certificate?.caFile ?? null;
   }
 
-  advance(duration: string | number): Promise<void> {
-    return this.#group.advance(duration);
+  async advance(duration: string | number): Promise<void> {
+    return embedded(this.#group, 'advance()').advance(duration);
   }
 
   expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]> {
@@ -296,12 +314,13 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   disturbDisk(fault: DiskFault = {}): Fault {
-    return this.loggedDelay(this.#host.disk.set(fault), 'disturbDisk', fault, fault.delay ?? 0);
+    const { disk } = this.#inside('disturbDisk()').host;
+    return this.loggedDelay(disk.set(fault), 'disturbDisk', fault, fault.delay ?? 0);
   }
 
   pause(): Fault {
     this.checkRunning();
-    return this.logged(this.#host.pause.begin(), 'pause');
+    return this.logged(this.#host.freeze(), 'pause');
   }
 
   link(options: LinkOptions = {}): Promise<ClientLink> {
@@ -309,7 +328,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   serverLog(): ServerLog {
-    return this.#group.logs.read();
+    return this.#group.serverLog();
   }
 
   heal(): void {
@@ -317,20 +336,25 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   async fork(): Promise<Etcd> {
-    const fork = await this.#group.fork(this.#host);
-    return new EmbeddedEtcd(fork, must(fork.hosts[0], 'a host'));
+    const { group, host } = this.#inside('fork()');
+    const fork = await group.fork(host);
+    return new MemberHandle(fork, must(fork.hosts[0], 'a host'));
   }
 
-  checkpoint(scope?: KeyScope): Promise<Checkpoint> {
-    return this.#group.checkpoints.checkpoint(scope);
+  async checkpoint(scope?: KeyScope): Promise<Checkpoint> {
+    return embedded(this.#group, 'checkpoint()').checkpoints.checkpoint(scope);
   }
 
-  rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
-    return this.#group.checkpoints.rewind(checkpoint, options);
+  async rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
+    return embedded(this.#group, 'rewind()').checkpoints.rewind(checkpoint, options);
   }
 
   reset(): Promise<void> {
     return this.#group.reset();
+  }
+
+  put(key: SeedValue, value: SeedValue): Promise<number> {
+    return this.#group.put(key, value);
   }
 
   dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
@@ -346,12 +370,14 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   async changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]> {
-    const members = await this.#group.time.during(this.member.changeMembers(steps.map(stepOf)));
-    await this.#group.time.during(this.#group.spread(this.member));
+    const group = embedded(this.#group, 'changeMembers()');
+    const members = await group.time.during(this.member.changeMembers(steps.map(stepOf)));
+    await group.time.during(group.spread(this.member));
     return members.map(({ id }) => hexId(id));
   }
 
-  metricsRegistry(): Promise<Registry> {
+  async metricsRegistry(): Promise<Registry> {
+    embedded(this.#group, 'metricsRegistry()');
     return this.member.metricsRegistry();
   }
 
@@ -370,7 +396,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   stop(): Promise<void> {
     return this.#group.promptly(() => {
-      if (this.#host.running !== null) this.#group.noteOutage(this.#host, 'stop');
+      if (this.#host.isRunning) this.#group.noteOutage(this.#host, 'stop');
       return this.#host.stop('alone');
     });
   }
@@ -389,27 +415,23 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {
-    return this.#group.expiredLeases(ids);
+    return embedded(this.#group, 'advance()').expiredLeases(ids);
   }
 
   checkRunning(): void {
-    this.#group.memberOf(this.#host);
+    this.#group.checkRunning(this.#host);
   }
 
   beginCleanup(): void {
     this.#group.beginCleanup();
   }
 
-  checkFaults(): void {
-    this.#group.checkFaults();
-  }
-
   beginTest(): void {
-    this.#group.idleLeases.beginTest();
+    this.#group.beginTest();
   }
 
   endTest(): void {
-    this.#group.idleLeases.endTest();
+    this.#group.endTest();
   }
 
   checkResettable(): void {
@@ -417,12 +439,12 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   async closeClient(): Promise<void> {
-    this.#closedWith = this.member;
+    this.#closedAt = this.#host.starts;
     await this.#client?.close();
   }
 
   #read<T>(read: (client: EtcdClient) => Promise<T>): Promise<T> {
-    return this.#group.read(this.#host, (member) => withLocalClient(member, read));
+    return this.#group.read(this.#host, read);
   }
 }
 

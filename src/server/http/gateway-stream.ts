@@ -29,6 +29,9 @@ import {
 } from './http-exchange.ts';
 import { JsonLines, type LineSink } from './json-lines.ts';
 
+/** The buffer in which Go's HTTP server gathers a chunk. */
+const ETCD_BUFFER_BYTES = 2048;
+
 export interface StreamDeps {
   /** As in etcd, gateway calls are run and counted as gRPC calls. */
   readonly calls: Calls;
@@ -152,8 +155,20 @@ export function openStream(
 
 function chunkOf(line: string | readonly Buffer[]): string | readonly (string | Buffer)[] {
   if (typeof line === 'string') return `${Buffer.byteLength(line).toString(16)}\r\n${line}\r\n`;
-  const bytes = line.reduce((sum, { length }) => sum + length, 0);
-  return [`${bytes.toString(16)}\r\n`, ...line, '\r\n'];
+  return [`${lengthOf(line).toString(16)}\r\n`, ...line, '\r\n'];
+}
+
+/** etcd: after a message that fills its buffer, the newline gets a chunk of its own. */
+function chunksOfEtcd(line: string | readonly Buffer[]): ReturnType<typeof chunkOf> {
+  const pieces = typeof line === 'string' ? [Buffer.from(line)] : line;
+  if (lengthOf(pieces) <= ETCD_BUFFER_BYTES) return chunkOf(line);
+  const last = pieces.length - 1;
+  const message = pieces.map((piece, i) => (i === last ? piece.subarray(0, -1) : piece));
+  return [...chunkOf(message), '1\r\n\n\r\n'];
+}
+
+function lengthOf(pieces: readonly Buffer[]): number {
+  return pieces.reduce((sum, { length }) => sum + length, 0);
 }
 
 /** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
@@ -164,6 +179,7 @@ function httpLines(exchange: Exchange): LineSink {
   // `node:http` writes only the headers and the final chunk.
   const isChunked = response instanceof ServerResponse && response.req.httpVersion === '1.1';
   const target: Writable = isChunked ? response.req.socket : response;
+  const frame = isStrict === true ? chunksOfEtcd : chunkOf;
   const unsent = new UnsentLines(account, target);
   const write = (piece: string | Buffer, done: () => void): unknown => target.write(piece, done);
   const uncork = (): void => target.uncork();
@@ -182,7 +198,7 @@ function httpLines(exchange: Exchange): LineSink {
         afterPromises(uncork);
       }
       start();
-      const pieces = isChunked ? chunkOf(line) : line;
+      const pieces = isChunked ? frame(line) : line;
       if (typeof pieces === 'string') unsent.write(pieces, write);
       else for (const piece of pieces) unsent.write(piece, write);
     },

@@ -35,11 +35,9 @@ import {
 import type { Context } from './context.ts';
 
 /** The client URLs need no v3 user, because Patroni's `etcd:` section has none. */
-export function serveMachines({ replica }: Context, call: Call): void {
-  const urls = replica
-    .view()
-    .members.list()
-    .flatMap(({ clientUrls }) => clientUrls);
+export async function serveMachines(context: Context, call: Call): Promise<void> {
+  const members = await advertised(context, call, context.replica.view().members.list());
+  const urls = members.flatMap(({ clientUrls }) => clientUrls);
   respond(call, 200, ['Content-Type', TEXT_TYPE], urls.sort().join(', '));
 }
 
@@ -83,8 +81,12 @@ export async function listMembers(context: Context, call: Call): Promise<readonl
   return replica.view().members.list();
 }
 
+function advertised({ gate }: Context, call: Call, members: readonly Member[]) {
+  return gate.advertise?.(members, { ...LOCAL_CALLER, address: call.client.peer }) ?? members;
+}
+
 async function read(context: Context, call: Call, name: string): Promise<object> {
-  const members = await listMembers(context, call);
+  const members = await advertised(context, call, await listMembers(context, call));
   if (name === '') return { members: members.map(memberJson) };
   if (name !== 'leader') throw new HttpError(404, 'Not found');
   const leader = members.find(({ id }) => id === context.replica.lead);

@@ -27,13 +27,23 @@ const BLOCKING = ['pause', 'blackHole', 'silenceConnections'];
 /** A delay fault of at least this length is treated as blocking the client, like a pause. */
 const BLOCKING_DELAY_MS = 10_000;
 
+/** What the controls need of a store or cluster. */
+export interface CallSource {
+  readonly calls: Interceptor;
+  readonly plan: { readonly program: string | null };
+  refusal(what: string): Error;
+}
+
 export abstract class ScopedCalls implements CallControls {
+  readonly #source: CallSource;
   readonly #calls: Interceptor;
   readonly #scope: Scope;
   /** Log entries up to this ID are ignored: an earlier link may have had the same name. */
   readonly #after: number;
 
-  constructor(calls: Interceptor, scope: Scope) {
+  constructor(source: CallSource, scope: Scope) {
+    const { calls } = source;
+    this.#source = source;
     this.#calls = calls;
     this.#scope = scope;
     this.#after = scope.link === undefined ? 0 : calls.log.lastId;
@@ -48,17 +58,25 @@ export abstract class ScopedCalls implements CallControls {
   /** Throws if `use` is not possible now, for example because this object is closed. */
   protected abstract checkCan(use: 'inject' | 'wait' | 'read'): void;
 
+  /** Throws if the members are another program, whose calls the kit does not see. */
+  #checkVisible(what: string): void {
+    if (this.#source.plan.program !== null) throw this.#source.refusal(what);
+  }
+
   fail(fault: CallFault = {}): Fault {
+    this.#checkVisible('fail()');
     this.checkCan('inject');
     return this.#calls.fail(fault, this.#scope);
   }
 
   hold(options: CallHoldOptions = {}): CallHold {
+    this.#checkVisible('hold()');
     this.checkCan('inject');
     return this.#calls.hold(options, this.#scope);
   }
 
   calls(filter: CallFilter = {}): Call[] {
+    this.#checkVisible('calls()');
     this.checkCan('read');
     const matches = callMatcher(filter, this.#scope);
     const { log } = this.#calls;
@@ -68,6 +86,7 @@ export abstract class ScopedCalls implements CallControls {
   }
 
   async waitForCall(options: CallFilter & CallWaitOptions = {}): Promise<Call> {
+    this.#checkVisible('waitForCall()');
     this.checkCan('wait');
     checkFields('waitForCall()', options, { ...FILTER_FIELDS, ...WAIT_FIELDS });
     const { count = 1, timeout: _, ...filter } = options;
@@ -92,6 +111,7 @@ export abstract class ScopedCalls implements CallControls {
   }
 
   callLog(options: { readonly last?: number } = {}): CallLog {
+    this.#checkVisible('callLog()');
     checkFields('callLog()', options, { last: 'a number' });
     checkCount('last', options.last ?? 0, 0);
     this.#calls.log.checkEnabled();

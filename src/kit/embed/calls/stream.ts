@@ -25,6 +25,8 @@ interface StreamParts {
   readonly output: Output<Encoded>;
   /** Counts a hit of `failure`, and returns its error. */
   strike(failure: Failure): EtcdError;
+  /** Is called with each response that no fault has kept from the client. */
+  onSent(response: Uint8Array): void;
 }
 
 type Deliver = (message: Uint8Array) => void;
@@ -116,6 +118,7 @@ export class InterceptedStream implements Output<Encoded> {
     const deliver: Deliver = () => {
       const failure = isRefused ? undefined : rules.failure(message, true);
       if (failure !== undefined) return this.#abort(this.#parts.strike(failure), true);
+      this.#parts.onSent(response);
       output.send(encoded);
       if (call !== null) records.finish(call, error);
     };

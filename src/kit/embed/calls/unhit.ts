@@ -4,6 +4,7 @@
  */
 
 import { type Fault, InjectedFault } from '../../../base/fault.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import type { Journal } from './journal.ts';
 import { type Lifetime, nearMisses } from './near-misses.ts';
 import { RuleFault } from './rules.ts';
@@ -75,6 +76,21 @@ export class UnhitFaults {
 
   noteClient(): void {
     this.#hasClient ||= !this.#isCleaningUp;
+  }
+
+  /** Wraps `inner` so that each call counts as a client. */
+  gate(inner: RpcGate): RpcGate {
+    return {
+      ...inner,
+      unary: (method, request, caller) => {
+        this.noteClient();
+        return inner.unary(method, request, caller);
+      },
+      stream: (method, caller, output) => {
+        this.noteClient();
+        return inner.stream(method, caller, output);
+      },
+    };
   }
 
   /** From now on, a first client is the cleanup's, and does not count. */

@@ -8,7 +8,7 @@ import {
 } from '../../../codec/gen/etcdserverpb.ts';
 import { decode, encode } from '../../../codec/wire.ts';
 import type { Caller } from '../../../server/calls/access.ts';
-import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+import type { Advertised, RpcGate } from '../../../server/calls/rpc-gate.ts';
 
 interface Detour {
   urlFor(target: string): Promise<string>;
@@ -20,23 +20,26 @@ export function advertisingLinks(
   linkOf: (caller: Caller) => Detour | null,
   clientUrlsOf: (id: MemberId) => readonly string[] | undefined,
 ): RpcGate {
+  async function advertise<M extends Advertised>(members: readonly M[], link: Detour | null) {
+    if (link === null) return members;
+    const routed = members.map(async (member) => {
+      const targets = clientUrlsOf(member.id);
+      if (targets === undefined || member.clientUrls.length === 0) return member;
+      return { ...member, clientUrls: await Promise.all(targets.map((url) => link.urlFor(url))) };
+    });
+    return Promise.all(routed);
+  }
   return {
     ...gate,
+    advertise: (members, caller) => advertise(members, linkOf(caller)),
     unary(method, request, caller) {
       const link = method.name === 'MemberList' ? linkOf(caller) : null;
       const response = gate.unary(method, request, caller);
       if (link === null) return response;
       return Promise.resolve(response).then(async (bytes) => {
         const list = decode(decodeMemberListResponse, contiguous(bytes));
-        const members = list.members.map(async (member) => {
-          const targets = clientUrlsOf(member.id);
-          if (targets === undefined || member.clientUrls.length === 0) return member;
-          return {
-            ...member,
-            clientUrls: await Promise.all(targets.map((url) => link.urlFor(url))),
-          };
-        });
-        return encode(encodeMemberListResponse, { ...list, members: await Promise.all(members) });
+        const members = await advertise(list.members, link);
+        return encode(encodeMemberListResponse, { ...list, members });
       });
     },
   };

@@ -6,7 +6,6 @@
  * which would take most of the CPU time of a long advance. Raft's own heartbeats are always sent.
  */
 
-import { FaultSet } from '../../../base/fault.ts';
 import { pause, type Stop } from '../../../base/ports.ts';
 import type { Index, MemberId } from '../../../base/types.ts';
 import type { AroundRequest } from '../../../peer/client.ts';
@@ -19,19 +18,7 @@ import type { ReplicaStatus } from '../../../replica/roles.ts';
 import type { Activity } from '../time/activity.ts';
 import type { DelayClock, Time } from '../time/time.ts';
 import type { Pause } from './pause.ts';
-
-export interface PeerRule {
-  /**
-   * Whether the rule applies to traffic between the members named `from` and `to`. Null stands for
-   * a member that was started outside this group.
-   */
-  covers(from: string | null, to: string | null): boolean;
-  /** The fraction of messages to drop, from 0 to 1. */
-  readonly loss: number;
-  readonly delayMs: number;
-  /** The name of a member that this rule cuts off from its clients as well as from its peers. */
-  readonly clientsOf?: string | undefined;
-}
+import { cuts, PeerFaults, type PeerRule } from './peer-faults.ts';
 
 interface NetworkNode {
   readonly name: string;
@@ -45,15 +32,26 @@ interface NetworkNode {
 
 type End = NetworkNode | undefined;
 
+/** A forwarded write that a partition has kept from the leader. */
+interface Stranded {
+  readonly from: NetworkNode;
+  readonly to: End;
+  readonly sentMs: number;
+  /** The transport of the run that has sent it. */
+  readonly sender: Peers;
+  deliver(): void;
+}
+
 const PARTS = 1_000_000;
 /** Above this many delayed messages, further ones are dropped, which Raft tolerates. */
 const DELAYED_MAX = 100_000;
 const RETRANSMIT_MS = 50;
 const RETRANSMITS_MAX = 200;
+/** etcd closes a peer connection that has been silent for this long, and loses its unsent data. */
+const SILENCE_MS_MAX = 5000;
 const unreachable = (): Error => new Error('the member is unreachable (injected fault)');
 
-export class PeerNetwork {
-  readonly faults: FaultSet<PeerRule>;
+export class PeerNetwork extends PeerFaults {
   /** The members that a fork must not contact: its copied data still lists the original cluster. */
   readonly strangers: Set<MemberId> = new Set();
   readonly #nodes: readonly NetworkNode[];
@@ -69,18 +67,18 @@ export class PeerNetwork {
   /** Set once a member has advertised a URL that is not its listener's, such as a proxy's. */
   #isRerouted = false;
   #delayed = 0;
+  /** TCP would retransmit these after a short partition. Raft repeats all other messages itself. */
+  readonly #stranded = new Set<Stranded>();
 
   /** `nodes` is the cluster's own array, which changes as members are added and removed. */
   constructor(nodes: readonly NetworkNode[], time: Time, onChange: () => void) {
+    super(() => {
+      onChange();
+      this.#retransmit();
+    });
     this.#nodes = nodes;
     this.#clock = time.delayClock;
     this.#activity = time.activity;
-    this.faults = new FaultSet(onChange);
-  }
-
-  /** Whether traffic can pass in both directions. */
-  connects(a: End, b: End): boolean {
-    return a === b || !(this.faults.has(cuts(a, b)) || this.faults.has(cuts(b, a)));
   }
 
   /** Wraps the Raft transport of `self`, so that the rules in `faults` apply to its traffic. */
@@ -135,7 +133,17 @@ export class PeerNetwork {
         self.pause.run(() => {
           if (this.faults.active.length === 0) return send(messages);
           for (const message of messages) {
-            this.#carry(self, this.#node(message.to), () => send([message]));
+            const to = this.#node(message.to);
+            const deliver = (): void => send([message]);
+            this.#carry(self, to, deliver);
+            if (message.type !== 'prop' || !this.faults.has(cuts(self, to))) continue;
+            this.#strand({
+              from: self,
+              to,
+              sentMs: this.#clock.monotonic(),
+              sender: inner,
+              deliver,
+            });
           }
         }),
       sendSnapshot: async (message, image, signal) => {
@@ -162,6 +170,7 @@ export class PeerNetwork {
         for (const route of this.#inFlight.keys()) this.#arrived(route);
         for (const { stop } of appends.values()) stop?.();
         appends.clear();
+        for (const each of this.#stranded) if (each.sender === inner) this.#stranded.delete(each);
         return inner.close();
       },
     };
@@ -231,6 +240,24 @@ export class PeerNetwork {
     return this.#nodes.find(({ memberId }) => memberId === id);
   }
 
+  #strand(write: Stranded): void {
+    for (const each of this.#stranded) {
+      if (write.sentMs - each.sentMs <= SILENCE_MS_MAX) break;
+      this.#stranded.delete(each);
+    }
+    if (this.#stranded.size < DELAYED_MAX) this.#stranded.add(write);
+  }
+
+  #retransmit(): void {
+    for (const each of this.#stranded) {
+      const { from, to, sentMs, deliver } = each;
+      const isLost = this.#clock.monotonic() - sentMs > SILENCE_MS_MAX;
+      if (!isLost && this.faults.has(cuts(from, to))) continue;
+      this.#stranded.delete(each);
+      if (!isLost) from.pause.run(() => this.#carry(from, to, deliver));
+    }
+  }
+
   #carry(from: End, to: End, deliver: () => void): void {
     const delayMs = this.#delayOf(from, to);
     if (delayMs === 0) return deliver();
@@ -255,8 +282,4 @@ export class PeerNetwork {
 
 function routeOf({ from, to, type }: Message): string {
   return `${from} ${to} ${type}`;
-}
-
-function cuts(from: End, to: End): (rule: PeerRule) => boolean {
-  return (rule) => rule.loss === 1 && rule.covers(from?.name ?? null, to?.name ?? null);
 }

@@ -7,9 +7,11 @@ import type { Stop } from '../../../base/ports.ts';
 import { millisecondsOf } from '../../../config/durations.ts';
 import { requestTimeoutOf } from '../../../config/start.ts';
 import { after } from '../../../platform/clock.ts';
-import type { Host, Surroundings } from './host.ts';
+import type { Surroundings } from './embedded-host.ts';
+import type { Host } from './host.ts';
 
-type Watched = Pick<Surroundings, 'calls' | 'hosts' | 'plan' | 'time'> & {
+type Watched = Pick<Surroundings, 'calls' | 'plan' | 'time'> & {
+  readonly hosts: readonly Host[];
   warn(code: string, text: string): void;
 };
 

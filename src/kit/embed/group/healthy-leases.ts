@@ -9,7 +9,7 @@
 import type { LeaseView } from '../../../lease/lessor.ts';
 import { systemClock } from '../../../platform/clock.ts';
 import type { Renewer } from '../leases/holders.ts';
-import type { Surroundings } from './host.ts';
+import type { Surroundings } from './embedded-host.ts';
 import { hasQuorum } from './quorum.ts';
 
 type Watched = Surroundings & {

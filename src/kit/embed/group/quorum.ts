@@ -1,24 +1,25 @@
 /** Finds the leader and the members that can reach a quorum, given the injected faults. */
 
 import type { MemberId } from '../../../base/types.ts';
-import type { ReplicaStatus } from '../../../replica/roles.ts';
-import type { PeerNetwork } from '../faults/peers.ts';
+import type { PeerFaults } from '../faults/peer-faults.ts';
 import type { Host } from './host.ts';
 
-interface Topology {
-  readonly hosts: readonly Host[];
-  readonly network: PeerNetwork;
+export interface Topology<H extends Host = Host> {
+  readonly hosts: readonly H[];
+  readonly network: PeerFaults;
+  /** The IDs of the voting members, which may include some outside `hosts`. */
+  voters(): readonly MemberId[];
 }
 
 /**
  * Returns the leader that a connected majority follows. A partitioned leader may still consider
  * itself the leader, and so may its former followers.
  */
-export function leaderOf(topology: Topology): Host | undefined {
+export function leaderOf<H extends Host>(topology: Topology<H>): H | undefined {
   return topology.hosts.find(
     (host) =>
-      host.running?.replica.isLeader === true &&
-      hasMajority(topology, host, ({ running }) => running?.replica.lead === host.memberId),
+      host.raft?.isLeader === true &&
+      hasMajority(topology, host, ({ raft }) => raft?.lead === host.memberId),
   );
 }
 
@@ -40,16 +41,16 @@ export function isRejoining(
   leader: Host,
   commit: number,
 ): boolean {
-  const own = host.running?.replica;
-  const leading = leader.running?.replica;
-  if (own === undefined || leading === undefined || !host.isActive) return false;
+  const own = host.raft;
+  const leading = leader.raft;
+  if (own === null || leading === null || !host.isActive) return false;
   const isDisturbed = network.faults.has(
     ({ covers }) => covers(host.name, leader.name) || covers(leader.name, host.name),
   );
-  if (isDisturbed || leading.view().members.isRemoved(own.memberId)) return false;
+  if (isDisturbed) return false;
   return (
     !host.isReady ||
-    own.lead !== leading.memberId ||
+    own.lead !== leader.memberId ||
     own.term !== leading.term ||
     own.commit < commit
   );
@@ -60,27 +61,16 @@ export function isRejoining(
  * was started outside this group is assumed to be up and to support the candidate.
  */
 function hasMajority(
-  { hosts, network }: Topology,
+  topology: Topology,
   candidate: Host,
   supports: (voter: Host) => boolean,
 ): boolean {
-  const voters = votersOf(hosts).map((id) => hosts.find(({ memberId }) => memberId === id));
+  const { hosts, network } = topology;
+  const voters = topology.voters().map((id) => hosts.find(({ memberId }) => memberId === id));
   const supporters = voters.filter(
     (voter) =>
       network.connects(candidate, voter) &&
       (voter === undefined || (voter.isActive && supports(voter))),
   );
   return candidate.isActive && 2 * supporters.length > voters.length;
-}
-
-/** Returns the voters' IDs, or those of all hosts if none has replayed its log yet. */
-function votersOf(hosts: readonly Host[]): readonly MemberId[] {
-  const voters = newestReplica(hosts)?.confState.voters ?? [];
-  return voters.length > 0 ? voters : hosts.flatMap(({ memberId }) => memberId ?? []);
-}
-
-/** Returns the replica with the highest applied index, whether or not it is running. */
-export function newestReplica(hosts: readonly Host[]): ReplicaStatus | undefined {
-  const replicas = hosts.flatMap(({ latest }) => latest?.replica ?? []);
-  return replicas.sort((a, b) => b.applied - a.applied)[0];
 }

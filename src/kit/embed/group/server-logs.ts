@@ -3,9 +3,9 @@
 import { ValueError } from '../../../base/value-error.ts';
 import { logSettings } from '../../../config/command-line.ts';
 import type { Settings } from '../../../config/flags.ts';
-import { type Log, type Logger, logOn, silentLog } from '../../../log/log.ts';
+import { type Log, type Logger, type LogLevel, logOn, silentLog } from '../../../log/log.ts';
 import { LogOutputError, openOutputs } from '../../../log/outputs.ts';
-import { LOG_SETTINGS, type Plan } from '../options.ts';
+import { LEVELS, LOG_SETTINGS, type Plan } from '../options.ts';
 import { warn } from '../warnings.ts';
 
 /** The end of the server's log. In a cluster, each line begins with the name of its member. */
@@ -14,6 +14,13 @@ export interface ServerLog {
   readonly lines: readonly string[];
   /** How many older lines were dropped. */
   readonly dropped: number;
+}
+
+export interface LoggedLine {
+  readonly text: string;
+  readonly level: Exclude<LogLevel, 'panic'>;
+  readonly msg: string;
+  readonly fields: Readonly<Record<string, unknown>>;
 }
 
 const LINES_MAX = 1000;
@@ -56,6 +63,16 @@ export class ServerLogs {
         if (kit.keepLog === true) keep(line.trimEnd());
       },
     });
+  }
+
+  /** Takes a line that another program has logged. */
+  relay(prefix: string, { text, level, msg, fields }: LoggedLine): void {
+    const { keepLog, log, logger } = this.#plan.kit;
+    if (keepLog === true) this.#keep(prefix + text);
+    if (typeof logger === 'object') logger[level](fields, msg);
+    if (log !== undefined && LEVELS.indexOf(level) >= LEVELS.indexOf(log)) {
+      process.stderr.write(`${prefix}${text}\n`);
+    }
   }
 
   read(): ServerLog {

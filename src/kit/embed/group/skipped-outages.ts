@@ -13,11 +13,10 @@ import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import { type Clients, MANUAL_TIME_HEADER } from '../clients.ts';
 import type { Link } from '../link.ts';
-import type { Host, Surroundings } from './host.ts';
+import type { EmbeddedHost, Surroundings } from './embedded-host.ts';
 import { leaderOf } from './quorum.ts';
 
-type Watched = Pick<Surroundings, 'calls' | 'network' | 'plan'> & {
-  readonly hosts: readonly Host[];
+type Watched = Pick<Surroundings, 'calls' | 'hosts' | 'network' | 'plan' | 'voters'> & {
   readonly links: Iterable<Link>;
   readonly clients: Clients;
   hint(code: 'ETCD_NODE_SKIPPED_OUTAGE', text: string): void;
@@ -39,7 +38,7 @@ export class SkippedOutages {
   #hasSkipped = false;
   readonly #realTimeLinks = new WeakSet<Link>();
   /** The members that a client may know, including those that have been removed since. */
-  #members = new Set<Host>();
+  #members = new Set<EmbeddedHost>();
 
   constructor(group: Watched) {
     this.#group = group;
@@ -59,7 +58,7 @@ export class SkippedOutages {
     this.#stop = null;
   }
 
-  added(host: Host): void {
+  added(host: EmbeddedHost): void {
     this.#members.add(host);
   }
 

@@ -4,7 +4,7 @@ import type { Stop } from '../../../base/ports.ts';
 import { memberClock } from '../../../platform/clock.ts';
 import { requestText } from '../calls/format.ts';
 import type { CallRecord } from '../calls/record.ts';
-import type { Host, Surroundings } from './host.ts';
+import type { EmbeddedHost, Surroundings } from './embedded-host.ts';
 import { hasQuorum } from './quorum.ts';
 
 /**
@@ -116,7 +116,7 @@ export class Stalls {
 
   #mayAwaitExpiry(): boolean {
     const { calls, hosts } = this.#group;
-    const hasLeases = ({ running }: Host): boolean =>
+    const hasLeases = ({ running }: EmbeddedHost): boolean =>
       (running?.replica.view().lessor.size ?? 0) > 0;
     return calls.log.isEnabled && calls.hasWatches && hosts.some(hasLeases);
   }

@@ -38,6 +38,8 @@ export interface ExpiredLease {
 
 const REVOKES_AT_ONCE = 100;
 
+type Lease = Pick<LeaseView, 'id' | 'keys' | 'ttlSeconds'>;
+
 /** Returns the leases that `options` selects, shortest TTL first. Throws if there is none. */
 export async function selectLeases(
   holders: LeaseHolders,
@@ -45,8 +47,14 @@ export async function selectLeases(
   link: Holder,
   options: ExpireOptions,
 ): Promise<LeaseView[]> {
+  checkSelection(link, options);
+  const candidates = link === null ? await allLeases(replica) : leasesOf(link, holders, replica);
+  return leasesWithKey(candidates, link, options);
+}
+
+export function checkSelection(link: Holder, options: ExpireOptions): void {
   checkFields('expireLeases()', options, { key: null, prefix: null, notifyHolder: 'a boolean' });
-  const hasKey = keyMatcher(options, null);
+  keyMatcher(options, null);
   const isByKey = (options.key ?? options.prefix) !== undefined;
   if (link === null && !isByKey) {
     throw new ValueError('expireLeases() needs a key or a prefix, unless it is called on a link');
@@ -57,7 +65,15 @@ export async function selectLeases(
         'call cut() or blackHole() first',
     );
   }
-  const candidates = link === null ? await allLeases(replica) : leasesOf(link, holders, replica);
+}
+
+/** Returns the candidates that have a selected key, shortest TTL first. Throws if there is none. */
+export function leasesWithKey<L extends Lease>(
+  candidates: readonly L[],
+  link: Holder,
+  options: ExpireOptions,
+): L[] {
+  const hasKey = keyMatcher(options, null);
   const selected = candidates.filter(({ keys }) =>
     hasKey([...keys].map((key) => ({ key, rangeEnd: EMPTY_KEY }))),
   );
@@ -66,6 +82,16 @@ export async function selectLeases(
   throw new ValueError(
     `${operationText({}, 'expireLeases', options)}: no lease${whose} has such a key`,
   );
+}
+
+/** Describes a call of `expireLeases` for the call log. */
+export function expiryCallText(link: Holder, options: ExpireOptions): string {
+  const args = Object.keys(options).length === 0 ? [] : [options];
+  return operationText(link === null ? {} : { link: link.name }, 'expireLeases', ...args);
+}
+
+export function asExpired({ id, keys }: Lease): ExpiredLease {
+  return { id: String(id), keys: [...keys].sort().map(keyTextOf) };
 }
 
 async function allLeases(replica: ReplicaStatus): Promise<LeaseView[]> {
@@ -103,7 +129,8 @@ export async function revokeLeases(
 ): Promise<ExpiredLease[]> {
   const revoke = async (lease: LeaseView): Promise<ExpiredLease> => {
     const { id } = lease;
-    const keys = [...lease.keys].sort().map(keyTextOf);
+    // The revocation will empty `lease.keys`.
+    const expired = asExpired(lease);
     try {
       const revoked = replica.propose('leaseRevoke', { id }, replica.view().auth.root);
       onRevoke(lease, revoked);
@@ -112,11 +139,11 @@ export async function revokeLeases(
       // `leaseNotFound` means that the lease has expired by itself in the meantime.
       if (error !== errors.leaseNotFound) throw error;
     }
-    return { id: String(id), keys };
+    return expired;
   };
-  const expired: ExpiredLease[] = [];
+  const all: ExpiredLease[] = [];
   for (let from = 0; from < leases.length; from += REVOKES_AT_ONCE) {
-    expired.push(...(await Promise.all(leases.slice(from, from + REVOKES_AT_ONCE).map(revoke))));
+    all.push(...(await Promise.all(leases.slice(from, from + REVOKES_AT_ONCE).map(revoke))));
   }
-  return expired;
+  return all;
 }

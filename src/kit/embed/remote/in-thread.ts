@@ -47,6 +47,7 @@ type Shared =
   | 'connectOptions'
   | 'caFile'
   | 'orderSeed'
+  | 'program'
   | 'advance'
   | 'expireLeases'
   | 'stop'
@@ -157,14 +158,14 @@ export interface ThreadLink
  * ```
  */
 export async function startEtcdInThread(options: ThreadOptions = {}): Promise<EtcdInThread> {
-  const { kit, settings, isInMemory } = withDefaultDataDir(planOf(options));
+  const { kit, settings, isInMemory, program } = withDefaultDataDir(planOf(options));
   if (kit.clientTime === 'manual') {
     throw new ValueError("clientTime: 'manual' does not work across threads: use startEtcd");
   }
   const thread = new ThreadChannel();
   // The thread plans the options again, and takes only the kit's names for these settings.
   const { extBehaveAs: _, extOrderSeed: orderSeed = 0, logger: __, ...others } = settings;
-  const given = { ...others, ...kit, orderSeed, memory: isInMemory };
+  const given = { ...others, ...kit, orderSeed, memory: isInMemory, program: program ?? '' };
   return openMember(thread, () => stubOf(thread, 'kit', KIT).startEtcd(given));
 }
 
@@ -189,6 +190,7 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
     beginTest: _begin,
     endTest: _end,
     beginCleanup: _cleanUp,
+    put: _put,
     ...remote
   } = stubOf(thread, 'member', reference);
   const clients = new Clients();

@@ -23,7 +23,7 @@ it('objects from startEtcdInThread expose only their documented properties', asy
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
     'advance caFile callLog calls checkpoint client clientUrls close connectOptions crash diff ' +
-      'disturbDisk dump expireLeases fail fork heal history hold link orderSeed pause reset restart rewind ' +
+      'disturbDisk dump expireLeases fail fork heal history hold link orderSeed pause program reset restart rewind ' +
       'serverLog stop waitForCall',
     'blackHole callLog calls client clientUrls close cut delay expireLeases fail heal hold name ' +
       'silenceConnections waitForCall',

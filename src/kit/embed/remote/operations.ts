@@ -6,9 +6,9 @@
 import type { Fault } from '../../../base/fault.ts';
 import { ValueError } from '../../../base/value-error.ts';
 import type { CallHold } from '../calls/types.ts';
-import type { EmbeddedCluster, startCluster } from '../cluster.ts';
+import type { ClusterHandle, startCluster } from '../cluster.ts';
 import type { ClientLink } from '../link.ts';
-import type { EmbeddedEtcd, startEtcd } from '../member.ts';
+import type { MemberHandle, startEtcd } from '../member.ts';
 import {
   CALL,
   CALL_FAULT,
@@ -26,6 +26,7 @@ import {
   CHECKPOINT,
   CHECKPOINT_OR_ID,
   COUNT,
+  DATA,
   DISK_FAULT,
   DURATION,
   EVENTS,
@@ -53,8 +54,8 @@ export interface Objects {
     readonly startEtcd: typeof startEtcd;
     readonly startCluster: typeof startCluster;
   };
-  readonly member: EmbeddedEtcd;
-  readonly cluster: EmbeddedCluster;
+  readonly member: MemberHandle;
+  readonly cluster: ClusterHandle;
   readonly link: ClientLink;
   readonly fault: Fault;
   readonly hold: CallHold;
@@ -118,6 +119,11 @@ const reads = {
     },
     returns: ['changes', CHANGES],
   },
+} as const;
+const put = {
+  summary: 'Write a key, past all faults of calls and links',
+  params: { key: about(DATA, 'the key'), value: about(DATA, 'its value') },
+  returns: ['revision', COUNT],
 } as const;
 const serverLog = {
   summary: "Read the end of the server's log",
@@ -188,6 +194,7 @@ export const OPERATIONS = {
     serverLog,
     checkpoint,
     rewind,
+    put,
     ...reads,
     ...testBounds,
     close,
@@ -200,6 +207,7 @@ export const OPERATIONS = {
     expireLeases,
     ...callControls,
     leader: { summary: 'Wait for a leader that a majority follows', creates: 'member' },
+    follower: { summary: 'Wait for a leader, and return one of its followers', creates: 'member' },
     stop: { summary: 'Shut a member down', params },
     crash: { summary: 'Kill a member, as in a power loss', params },
     restart: { summary: 'Start a member again', params, creates: 'member' },
@@ -251,6 +259,7 @@ export const OPERATIONS = {
     serverLog,
     checkpoint,
     rewind,
+    put,
     ...reads,
     ...testBounds,
     close,
@@ -306,7 +315,7 @@ export function execute(kind: Kind, object: object, name: string, args: readonly
 /** The properties of each kind of object that are copied into its `Reference` on creation. */
 export const PROPERTIES = {
   kit: [],
-  member: ['clientUrls', 'connectOptions', 'caFile', 'orderSeed'],
+  member: ['clientUrls', 'connectOptions', 'caFile', 'orderSeed', 'program'],
   cluster: [],
   link: ['name', 'clientUrls'],
   hold: [],

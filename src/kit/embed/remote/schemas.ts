@@ -60,7 +60,10 @@ export const DURATION: Schema = {
   description: 'a duration such as "30s", or milliseconds',
 };
 
-const DATA: Schema = { type: ['string', 'object'], description: 'text, or {"base64": "..."}' };
+export const DATA: Schema = {
+  type: ['string', 'object'],
+  description: 'text, or {"base64": "..."}',
+};
 
 export const KEYS: Schema = {
   type: 'object',

@@ -4,6 +4,8 @@
  */
 
 import { ValueError } from '../../../base/value-error.ts';
+import { type Block, type CircusTest, circusState } from '../../embedded-only/circus.ts';
+import { type Skip, skipUnderJest } from '../../embedded-only/skip.ts';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
 import type { Suite } from './suite.ts';
 import { keepOpen, type Start, TestRun } from './test-run.ts';
@@ -28,23 +30,6 @@ interface Globals
   readonly test: NativeTest;
 }
 
-/** A `describe` block, or a test, which has neither hooks nor children. */
-interface Block {
-  readonly hooks?: unknown[];
-  readonly children?: readonly Block[];
-}
-
-/** The part of jest-circus's state that describes the running test, and the block being declared. */
-interface CircusState {
-  readonly currentDescribeBlock?: Block;
-  readonly currentlyRunningTest?: {
-    readonly name: string;
-    readonly concurrent?: boolean;
-    /** An entry is an error, or the pair of an error and the place of its hook or test. */
-    readonly errors: readonly unknown[];
-  } | null;
-}
-
 /** The latest non-concurrent test, or undefined once its etcd is closed. */
 let current: TestRun | undefined;
 /** The `beforeEach` hooks to run once the next test's etcd has started. */
@@ -67,6 +52,7 @@ export function jestHooks(suite: Suite): void {
       name: test.name,
       isRunning: () => runningTest() === test,
       failure: () => test.errors.flat().find(Boolean),
+      skip: (reason) => skipUnderJest(test, reason),
     });
   });
   afterEachBody(() => suite.endBody());
@@ -74,18 +60,7 @@ export function jestHooks(suite: Suite): void {
   globals().afterAll?.(() => suite.close());
 }
 
-/**
- * Jest tells a hook neither its test nor that test's outcome. It passes this state only to custom
- * environments, but also keeps it in a global property. Without that, `jestHooks` fails each test.
- */
-function circusState(): CircusState | undefined {
-  const key = Object.getOwnPropertySymbols(globalThis).find(
-    ({ description }) => description === 'JEST_STATE_SYMBOL',
-  );
-  return key && Reflect.get(globalThis, key);
-}
-
-function runningTest(): CircusState['currentlyRunningTest'] {
+function runningTest(): CircusTest | null | undefined {
   return circusState()?.currentlyRunningTest;
 }
 
@@ -115,7 +90,9 @@ function chain(start: Start, modifiers: Modifiers): object {
     (name: string, ...args: unknown[]): void => {
       const test = readDeclaration(name, args, OPTIONS);
       const native = nativeTest({ ...test.runnerOptions, ...modifiers });
-      const run = modifiers.concurrent ? concurrently(start, test) : inSequence(start, test);
+      const run = modifiers.concurrent
+        ? concurrently(start, test, table !== undefined)
+        : inSequence(start, test);
       const { timeout } = test.runnerOptions;
       if (table === undefined) native(name, () => run(), timeout);
       else native.each(...table)(name, run, timeout);
@@ -140,9 +117,13 @@ function inSequence(start: Start, test: Declaration): Callback {
   globals().afterAll?.(closeCurrent);
   return async (...row) => {
     await closeCurrent();
-    current = new TestRun(start, test);
+    current = new TestRun(start, test, skipOf(runningTest()));
     await current.execute(setUps.splice(0), row);
   };
+}
+
+function skipOf(test: CircusTest | null | undefined): Skip | null {
+  return test ? (reason) => skipUnderJest(test, reason) : null;
 }
 
 function closeCurrent(): Promise<void> | undefined {
@@ -152,11 +133,17 @@ function closeCurrent(): Promise<void> | undefined {
 }
 
 /** Wraps a concurrent test to close its own etcd, because Jest runs no per-test hooks for it. */
-function concurrently(start: Start, test: Declaration): Callback {
+function concurrently(start: Start, test: Declaration, isTable: boolean): Callback {
   const unfinished = new Set<TestRun>();
   globals().afterAll?.(() => Promise.all([...unfinished].map((run) => run.close())));
+  // The running test may be another one, so this finds its own by its place in the block.
+  const { children = [] } = circusState()?.currentDescribeBlock ?? {};
+  const index = children.length;
   return async (...row) => {
-    const run = new TestRun(start, test);
+    // Jest 30 loads no module once any concurrent test has ended, so load the client's now.
+    await import('../../../client/transport/channel.ts');
+    const entry = isTable ? undefined : (children[index] as CircusTest | undefined);
+    const run = new TestRun(start, test, skipOf(entry));
     unfinished.add(run);
     try {
       await run.execute([], row);

@@ -12,9 +12,8 @@ import { keepingAlive } from '../../../platform/clock.ts';
 import { systemRandom } from '../../../platform/random.ts';
 import type { TxnOutcome } from '../../../replica/apply/entry.ts';
 import type { ReplicaWrites } from '../../../replica/roles.ts';
-import type { PeerNetwork } from '../faults/peers.ts';
-import type { Host } from '../group/host.ts';
-import { hasQuorum } from '../group/quorum.ts';
+import type { EmbeddedHost } from '../group/embedded-host.ts';
+import { hasQuorum, type Topology } from '../group/quorum.ts';
 import type { Time } from '../time/time.ts';
 import { type KeyScope, SCOPE_FIELDS, type Scope, scopeOf } from './key-scope.ts';
 import { SavedKeys } from './saved-keys.ts';
@@ -84,12 +83,10 @@ export interface Rewindable {
 }
 
 /** The parts of the member group that checkpoints need. */
-interface CheckpointGroup {
-  readonly hosts: readonly Host[];
-  readonly network: PeerNetwork;
+interface CheckpointGroup extends Topology<EmbeddedHost> {
   readonly time: Time;
   readonly calls: { readonly log: { note(kind: 'state', text: string): void } };
-  current(what: string): Promise<Member>;
+  currentMember(what: string): Promise<Member>;
   poll<T>(look: () => T): Promise<T>;
 }
 
@@ -119,7 +116,7 @@ export class Checkpoints implements Rewindable {
     return this.#enqueue(async () => {
       checkFields('checkpoint()', given, SCOPE_FIELDS);
       const scope = scopeOf('checkpoint()', given);
-      const { store } = (await this.#group.current('checkpoint()')).replica.view();
+      const { store } = (await this.#group.currentMember('checkpoint()')).replica.view();
       const { revision } = store;
       const saved = await SavedKeys.of(store, scope);
       const id = systemRandom.u64().toString(16);
@@ -140,7 +137,7 @@ export class Checkpoints implements Rewindable {
         !group.hosts.some((host) => host.writes.isBusy && hasQuorum(group, host));
       try {
         if (!isQuiet()) await group.time.during(group.poll(isQuiet));
-        const { replica } = await group.current('rewind()');
+        const { replica } = await group.currentMember('rewind()');
         const rewound = await this.#restore(replica, saved, scope, given.revisionPerKey === true);
         const counts = `${rewound.restored} restored, ${rewound.deleted} deleted`;
         group.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);

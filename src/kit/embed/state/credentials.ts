@@ -4,6 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
+import { ClientError } from '../../../client/errors.ts';
 import { checkFields } from '../../../config/check-fields.ts';
 import { systemClock } from '../../../platform/clock.ts';
 import { makeAuthority, type PemPair } from '../../../tls/issue.ts';
@@ -46,7 +47,12 @@ export function rootLogin(auth: true | AuthOptions): { username: string; passwor
 
 /** Creates the users that are missing and enables authentication, unless it is enabled already. */
 export async function enableAuth({ auth }: EtcdClient, given: true | AuthOptions): Promise<void> {
-  if (await auth.isEnabled()) return;
+  // etcd 3.4 cannot be asked, but the steps below may be repeated there.
+  const unknown = (error: unknown): boolean => {
+    if (error instanceof ClientError && error.code === 'UNIMPLEMENTED') return false;
+    throw error;
+  };
+  if (await auth.isEnabled().catch(unknown)) return;
   const wanted = { [ROOT]: rootLogin(given), ...(given === true ? {} : given.users) };
   const users = await auth.users();
   const roles = await auth.roles();

@@ -33,6 +33,13 @@ export async function withLocalClient<T>(
   }
 }
 
+/** Makes a range serializable by appending that field: concatenated protobuf messages merge. */
+export function asSerializable(path: string, request: Uint8Array): Uint8Array {
+  const { range } = unaryMethods;
+  const extra = path === range.path ? [range.encode({ serializable: true })] : [];
+  return Buffer.concat([request, ...extra]);
+}
+
 function channelTo(member: Member): Channel {
   const methodAt = (path: string): Method =>
     must(
@@ -43,11 +50,8 @@ function channelTo(member: Member): Channel {
     isConnected: true,
     connect: async () => undefined,
     unary(path, request, _metadata, resolve, reject) {
-      const { range } = unaryMethods;
-      // Make each range serializable by appending that field: concatenated protobuf messages merge.
-      const extra = path === range.path ? [range.encode({ serializable: true })] : [];
       const call = async () =>
-        (methodAt(path) as UnaryMethod).call(Buffer.concat([request, ...extra]), ROOT);
+        (methodAt(path) as UnaryMethod).call(asSerializable(path, request), ROOT);
       call().then(
         (response) => resolve(contiguous(response)),
         (error: unknown) => reject(clientErrorOf(error)),

@@ -3,16 +3,10 @@
 /** @module-tag ci-long */
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { startCluster } from '../support/kit.ts';
-import { freeAddresses } from '../support/member-flags.ts';
+import { type ClusterOptions, type Etcd, type EtcdCluster, startCluster } from '../../src/index.ts';
+import { ETCD_3_7, OUR_PROGRAM } from '../support/etcd-programs.ts';
 import { post } from '../support/post.ts';
-import { ProcessCluster } from '../support/process-cluster.ts';
-import { startRelay } from '../support/relay.ts';
 import { until } from '../support/until.ts';
-import { findBinaries } from './binaries.ts';
-
-const { node, go } = await findBinaries();
-if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
 
 /** Twice the default, so that even on a busy machine the calls are sent before the election. */
 const ELECTION_MS = 2000;
@@ -20,65 +14,16 @@ const CALL_MS_MAX = 60_000;
 const KEY = btoa('key');
 const LEASE = '7';
 
-/** Three members, and the faults that can strike the one with a given index. */
-interface Subject extends AsyncDisposable {
-  readonly urls: readonly string[];
-  crash(at: number): Promise<void>;
-  /** Returns the function that resumes it. */
-  pause(at: number): () => void;
-  isolate(at: number, id: string): void;
-}
-
-async function processes(command: readonly string[], ...flags: string[]): Promise<Subject> {
-  const direct = await freeAddresses(3);
-  const relays = await Promise.all(direct.map(({ peerUrl }) => startRelay(peerUrl)));
-  const addresses = direct.map((one, i) => ({ ...one, advertisedPeerUrl: `${relays[i]?.url}` }));
-  flags.push(`--election-timeout=${ELECTION_MS}`);
-  const cluster = await ProcessCluster.of(addresses, { command, flags }).start();
-  const server = (at: number) => must(cluster.members[at], 'a member');
-  return {
-    urls: cluster.members.map(({ url }) => url),
-    crash: (at) => server(at).kill(),
-    pause(at) {
-      server(at).freeze();
-      return () => server(at).thaw();
-    },
-    isolate(at, id) {
-      const sender = `X-Server-From: ${BigInt(id).toString(16)}`;
-      for (const [i, relay] of relays.entries()) relay.freeze(i === at ? '' : sender);
-    },
-    async [Symbol.asyncDispose]() {
-      for (const relay of relays) relay[Symbol.dispose]();
-      await cluster.close();
-    },
-  };
-}
-
-async function kit(behaveAs: '3.7' | 'etcd-node'): Promise<Subject> {
-  const timing = { heartbeatInterval: 100, electionTimeout: ELECTION_MS };
-  const cluster = await startCluster(3, { behaveAs, ...timing });
-  const name = (at: number) => must(cluster.names[at], 'a member');
-  return {
-    urls: cluster.clientUrls,
-    crash: (at) => cluster.crash(name(at)),
-    pause(at) {
-      const fault = cluster.pause(name(at));
-      return () => fault.clear();
-    },
-    isolate: (at) => void cluster.isolate(name(at)),
-    [Symbol.asyncDispose]: () => cluster.close(),
-  };
-}
-
 /** A member as its clients see it. They use the JSON gateway, and never retry. */
 class Member {
-  readonly at: number;
+  readonly name: string;
+  readonly id: string;
   readonly #url: string;
-  id = '';
 
-  constructor(url: string, at: number) {
-    this.#url = url;
-    this.at = at;
+  constructor({ name, memberId, clientUrls }: Etcd) {
+    this.name = name;
+    this.id = String(BigInt(`0x${memberId}`));
+    this.#url = clientUrls.join();
   }
 
   #send(path: string, body: object, ms = CALL_MS_MAX, headers = {}) {
@@ -87,12 +32,6 @@ class Member {
 
   async call(path: string, body: object, ms?: number): Promise<string> {
     return kindOf(await (await this.#send(path, body, ms)).text());
-  }
-
-  async leads(): Promise<boolean> {
-    const status = JSON.parse(await (await this.#send('maintenance/status', {})).text());
-    this.id = status.header.member_id;
-    return status.leader === this.id;
   }
 
   /** Opens a watch, and returns the function that waits for its next response. */
@@ -112,7 +51,7 @@ class Member {
   calls() {
     return {
       write: this.call('kv/put', { key: KEY }),
-      lock: this.call('lock/lock', { name: btoa(`lock${this.at}`), lease: LEASE }),
+      lock: this.call('lock/lock', { name: btoa(`lock${this.name}`), lease: LEASE }),
       read: this.call('kv/range', { key: KEY }),
       renewal: this.call('lease/keepalive', { ID: LEASE }),
       ttl: this.call('lease/timetolive', { ID: LEASE }),
@@ -132,32 +71,37 @@ async function outcomes(calls: Record<string, Promise<string>>): Promise<Record<
   return Object.fromEntries(await Promise.all(entries));
 }
 
-type Play = (subject: Subject, leader: Member, follower: Member, other: Member) => Promise<object>;
+type Play = (
+  cluster: EtcdCluster,
+  leader: Member,
+  follower: Member,
+  other: Member,
+) => Promise<object>;
 
 const PLAYS: Readonly<Record<string, Play>> = {
-  async crash(subject, leader, follower) {
-    await subject.crash(leader.at);
+  async crash(cluster, leader, follower) {
+    await cluster.crash(leader.name);
     return { follower: await outcomes(follower.calls()) };
   },
 
-  async silence(subject, leader, follower) {
-    subject.pause(leader.at);
+  async silence(cluster, leader, follower) {
+    cluster.pause(leader.name);
     // A signal takes effect asynchronously.
     const isSilent = () => leader.call('maintenance/status', {}, 200).then(() => null, Boolean);
     await until('the leader is silent', isSilent, CALL_MS_MAX);
     return { follower: await outcomes(follower.calls()) };
   },
 
-  async isolation(subject, leader, follower) {
+  async isolation(cluster, leader, follower) {
     const watch = await leader.watch(KEY, { 'Grpc-Metadata-hasleader': 'true' });
-    subject.isolate(leader.at, leader.id);
+    cluster.isolate(leader.name);
     const [atLeader, atFollower] = [{ ...leader.calls(), watch: watch() }, follower.calls()];
     return { leader: await outcomes(atLeader), follower: await outcomes(atFollower) };
   },
 
   /** The successor is paused for a moment, so that the calls arrive during the transfer. */
-  async handover(subject, leader, follower, successor) {
-    const resume = subject.pause(successor.at);
+  async handover(cluster, leader, follower, successor) {
+    const pause = cluster.pause(successor.name);
     const transfer = leader.call('maintenance/transfer-leadership', { targetID: successor.id });
     const refuses = async () =>
       (await leader.call('kv/put', { key: KEY }, 300).catch(String)) !== 'OK';
@@ -168,31 +112,29 @@ const PLAYS: Readonly<Record<string, Play>> = {
     );
     // This read follows the forwarded writes to the leader and back.
     await follower.call('kv/range', { key: KEY });
-    resume();
+    pause.clear();
     expect(await transfer).toBe('OK');
     return { leader: await outcomes(atLeader), follower: await outcomes(atFollower) };
   },
 };
 
-async function played(play: Play, started: Promise<Subject>, all: Promise<unknown>) {
-  await using subject = await started;
+async function played(play: Play, started: Promise<EtcdCluster>, all: Promise<unknown>) {
+  await using cluster = await started;
   // Starting a cluster takes CPU time, which would delay the calls at the others.
   await all;
-  const members = subject.urls.map((url, at) => new Member(url, at));
-  const [first, second, third] = members as [Member, Member, Member];
-  expect(await first.call('lease/grant', { ID: LEASE, TTL: 600 })).toBe('OK');
-  for (const member of members) expect(await member.call('kv/range', { key: KEY })).toBe('OK');
-  const leads = await Promise.all(members.map((member) => member.leads()));
-  const leader = must(members[leads.indexOf(true)], 'a leader');
-  const [follower, other] = [first, second, third].filter((one) => one !== leader) as [
-    Member,
-    Member,
-  ];
+  const leader = new Member(await cluster.leader());
+  const [follower, other] = cluster.names
+    .filter((name) => name !== leader.name)
+    .map((name) => new Member(cluster.member(name))) as [Member, Member];
+  expect(await leader.call('lease/grant', { ID: LEASE, TTL: 600 })).toBe('OK');
+  for (const member of [leader, follower, other]) {
+    expect(await member.call('kv/range', { key: KEY })).toBe('OK');
+  }
   const nextEvent = await follower.watch(btoa('last'));
   // Starting four clusters can stall this process, and the kit's members with it. After a stall,
   // the first renewal needs a quorum, so it must come before the fault.
   expect(await leader.call('lease/keepalive', { ID: LEASE })).toBe('OK');
-  const result = await play(subject, leader, follower, other);
+  const result = await play(cluster, leader, follower, other);
   expect(await follower.call('kv/put', { key: btoa('last') })).toBe('OK');
   return { ...result, watch: await nextEvent() };
 }
@@ -200,12 +142,14 @@ async function played(play: Play, started: Promise<Subject>, all: Promise<unknow
 it.each(Object.entries(PLAYS))(
   "with behaveAs 3.7, clients get etcd's errors during a leader's %s",
   async (_, play) => {
-    const subjects = [
-      processes(go),
-      processes(node, '--ext-behave-as=3.7'),
-      kit('3.7'),
-      kit('etcd-node'),
+    const servers: ClusterOptions[] = [
+      { program: ETCD_3_7 },
+      { program: OUR_PROGRAM },
+      {},
+      { behaveAs: 'etcd-node' },
     ];
+    const timing = { heartbeatInterval: 100, electionTimeout: ELECTION_MS };
+    const subjects = servers.map((options) => startCluster(3, { ...options, ...timing }));
     const all = Promise.allSettled(subjects);
     const plays = subjects.map((subject) => played(play, subject, all));
     await Promise.allSettled(plays);

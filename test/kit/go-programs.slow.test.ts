@@ -1,5 +1,5 @@
 /**
- * Each of the programs in `programs/` gets the same verdict on Go's etcd and on the kit, with one
+ * Each of the programs in `test/compat/programs` gets the same verdict on Go's etcd and on the kit, with one
  * member and with three.
  *
  * @module-tag ci-long
@@ -7,13 +7,10 @@
 
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it } from 'vitest';
+import { startCluster, startEtcd } from '../../src/index.ts';
+import { EMBEDDED, ETCD_3_7 } from '../support/etcd-programs.ts';
 import { clientPrograms } from '../support/go-programs.mjs';
-import { startCluster, startEtcd } from '../support/kit.ts';
-import { freeAddresses } from '../support/member-flags.ts';
-import { ProcessCluster } from '../support/process-cluster.ts';
-import { Server } from '../support/server.ts';
-import { findBinaries } from './binaries.ts';
 
 const RUN_MS_MAX = 100_000;
 /**
@@ -22,7 +19,6 @@ const RUN_MS_MAX = 100_000;
  */
 const RARE_AT_A_FOLLOWER = 'observer-sees-every-leader';
 const orderSeed = Number(process.env['SEED'] ?? 1);
-const { go } = await findBinaries();
 const executable = await clientPrograms();
 
 async function programs(...words: string[]): Promise<Record<string, string>[]> {
@@ -52,46 +48,34 @@ describe.each([
         .filter((each) => each['kind'] === kind && each['needs'] === needs)
         .map(({ name = '' }) => name);
     const [names, clusterNames] = [needing(), needing('cluster')];
-    /** A program for one member talks to a follower. */
-    const endpointsOf = (name: string, urls: readonly string[], leader?: string): string =>
-      clusterNames.includes(name) ? urls.join() : String(urls.find((url) => url !== leader));
 
     it('are present in the expected number', () =>
       expect([names.length, clusterNames.length]).toEqual(counts));
 
-    it.each(names)(`${verdict} on etcd: %s`, async (name) => {
-      const server = await Server.start({ label: 'etcd', command: go });
-      onTestFinished(() => server.close('SIGKILL'));
-      await expectVerdict(name, server.url, verdict);
-    });
+    describe.each([
+      ["Go's etcd", ETCD_3_7],
+      ['the embedded server', EMBEDDED],
+    ])('on %s', (_, program) => {
+      it.each(names)(`${verdict} on one member: %s`, async (name) => {
+        await using etcd = await startEtcd({ program, orderSeed });
+        await expectVerdict(name, etcd.clientUrls.join(), verdict);
+      });
 
-    it.each(names)(`${verdict} on the test kit: %s`, async (name) => {
-      await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
-      await expectVerdict(name, etcd.clientUrls.join(), verdict);
+      const onThree = [...names, ...clusterNames].filter(
+        (name) => program === EMBEDDED || name !== RARE_AT_A_FOLLOWER,
+      );
+      it.each(onThree)(`${verdict} on three members: %s`, async (name) => {
+        await using cluster = await startCluster(3, { program, orderSeed });
+        // A program for one member talks to a follower.
+        const { clientUrls } = clusterNames.includes(name) ? cluster : await cluster.follower();
+        await expectVerdict(name, clientUrls.join(), verdict);
+      });
     });
-
-    const onThreeOfEtcd = [...names, ...clusterNames].filter((name) => name !== RARE_AT_A_FOLLOWER);
-    it.each(onThreeOfEtcd)(`${verdict} on three members of etcd: %s`, async (name) => {
-      await using cluster = await ProcessCluster.of(await freeAddresses(3), {
-        command: go,
-      }).start();
-      const urls = cluster.members.map(({ url }) => url);
-      await expectVerdict(name, endpointsOf(name, urls, (await cluster.leader()).url), verdict);
-    });
-
-    it.each([...names, ...clusterNames])(
-      `${verdict} on a three-member test kit cluster: %s`,
-      async (name) => {
-        await using cluster = await startCluster(3, { behaveAs: '3.7', orderSeed });
-        const [leader] = (await cluster.leader()).clientUrls;
-        await expectVerdict(name, endpointsOf(name, cluster.clientUrls, leader), verdict);
-      },
-    );
 
     it.each(clusterNames)(
       'that need a cluster all pass on a single test kit member: %s',
       async (name) => {
-        await using etcd = await startEtcd({ behaveAs: '3.7', orderSeed });
+        await using etcd = await startEtcd({ orderSeed });
         await expectVerdict(name, etcd.clientUrls.join(), 'pass');
       },
     );

@@ -1,0 +1,42 @@
+/** Makes each test runner report a running test as skipped, although an error is about to end it. */
+
+import type { TestContext } from 'node:test';
+import { type CircusTest, circusState } from './circus.ts';
+
+/** Marks a test as skipped. It may throw the runner's own error for that. */
+export type Skip = (reason: string) => void;
+
+/** Before this version of Node, an error fails the run even if its test is skipped. */
+const NODE_FORGIVING_SKIPS = 24;
+
+/** For a test whose error the kit cannot catch. Node forgives that only in a test that is to do. */
+export function skipUnderNode(context: TestContext, reason: string): void {
+  if (Reflect.get(context, 'error')) return;
+  context.todo(reason);
+  if (Number.parseInt(process.versions.node, 10) >= NODE_FORGIVING_SKIPS) context.skip(reason);
+}
+
+/** Jest cannot skip a running test, so this changes the outcome that Jest is about to record. */
+export function skipUnderJest(test: CircusTest, reason: string): void {
+  if (test.errors.length > 0) return;
+  process.stderr.write(`The test "${test.name}" is skipped: ${reason}\n`);
+  Object.defineProperty(test, 'status', {
+    configurable: true,
+    get: () => 'skip',
+    set: () => void test.errors.splice(0),
+  });
+}
+
+interface VitestWorker {
+  readonly current?: { readonly concurrent?: boolean; readonly context?: { skip: Skip } };
+}
+
+/** Skips the test that is running, for code that has no fixture. Outside a test it does nothing. */
+export function skipRunningTest(reason: string): void {
+  const { current }: VitestWorker = Reflect.get(globalThis, '__vitest_worker__') ?? {};
+  if (!current?.concurrent) current?.context?.skip(reason);
+  const test = circusState()?.currentlyRunningTest;
+  if (test && !test.concurrent) skipUnderJest(test, reason);
+  const context = Object(process.getBuiltinModule('node:test')).getTestContext?.();
+  if (context?.todo !== undefined) skipUnderNode(context, reason);
+}
