@@ -138,7 +138,8 @@ describe("the first page's failover test on Go's etcd", async () => {
       language: 'go',
       file: 'app_test.go',
       setUp: `cp ${goModules.join(' ')} .; go mod edit -module example.com/app
-        tar xzf /path/to/etcd-v*.tar.gz; etcd-v*/etcd go-package internal/etcdtest; go mod tidy`,
+        go mod edit -{droprequire,dropreplace}=etcd-node.invalid/etcdtest
+        tar xzf /path/to/etcd-v*.tar.gz; etcd-v*/etcd go-package internal/etcdtest; go mod download`,
       command: 'go test -v .',
       passed: /--- PASS/,
       mistake: [
