@@ -99,6 +99,8 @@ export interface Member extends AssembledMember {
   unref(): void;
   /** Simulates a network outage for clients, or ends it. Peers are not affected. */
   severClients(isSevered: boolean): void;
+  /** Stops accepting client connections and calls. Open streams continue. */
+  refuseClients(): void;
 }
 
 export type { StopMode };
@@ -122,9 +124,9 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
       );
       const observation = new Observation(resolved, log, boundary, security.certificateFiles());
       const given = { ...options, config: resolved };
-      const { clientUrls, peerUrls, unref, severClients } = frontend;
+      const { clientUrls, peerUrls, unref, severClients, refuseClients } = frontend;
       const listening = (member: AssembledMember): Member =>
-        Object.assign(member, { clientUrls, peerUrls, unref, severClients });
+        Object.assign(member, { clientUrls, peerUrls, unref, severClients, refuseClients });
       // The code for `--ext-join` is imported only when needed, because it uses the etcd client,
       // which is slow to load.
       const join = resolved.extJoin.length > 0 ? await import('./join/open-joiner.ts') : undefined;

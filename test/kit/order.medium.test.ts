@@ -182,7 +182,7 @@ describe.each(['real', 'manual'] as const)('with behaveAs 3.7 in %s time', (time
 
   it('a member that stops sends the events of acknowledged writes', async () => {
     for (const orderSeed of upTo(10)) {
-      await using etcd = await startEtcd({ ...options, orderSeed });
+      await using etcd = await startEtcd({ ...options, orderSeed, downtime: 0 });
       const next = await watch(etcd, 'k', {});
       await etcd.client.put('k', '');
       await etcd.stop();

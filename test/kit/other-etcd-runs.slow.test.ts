@@ -141,7 +141,7 @@ describe('what needs the embedded server', () => {
       () => member.fork(),
       () => member.changeMembers([]),
       () => member.metricsRegistry(),
-      () => link.expireLeases({ prefix: 'a' }),
+      () => link.expireLeases({ key: 'a' }),
       () => link.blackHole().optional() && link.expireLeases(),
     ];
     for (const call of [...calls, ...state, ...others]) {
@@ -181,6 +181,7 @@ describe('hooks', () => {
   describe('a cleanup', () => {
     afterEach(() => swallow(() => kit.etcd.calls()));
     it('bad: before a call in the cleanup', boom);
+    it('skip: a call in the cleanup', () => {});
   });
 });
 describe('manual time', () => {

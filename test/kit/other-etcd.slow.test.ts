@@ -205,12 +205,13 @@ for (const { label, find, tags } of SERVERS) {
       const [cutOff, healthy] = [await cluster.link(), await cluster.link()];
       const holders = { a: cluster.client, b: cutOff.client, c: healthy.client, d: cluster.client };
       for (const [key, client] of Object.entries(holders)) {
-        await client.put(key, '', { lease: await client.lease(4) });
+        await client.put(key, '', { lease: await client.lease(key === 'b' ? 8 : 4) });
       }
       expect(await cluster.expireLeases({ key: 'a' })).toMatchObject([{ keys: ['a'] }]);
       await expect(cluster.expireLeases({ prefix: 'a' })).rejects.toThrow('no lease has');
       await expect(cutOff.expireLeases()).rejects.toThrow('is not cut off');
       cutOff.blackHole();
+      await expect(cutOff.expireLeases({ key: 'd' })).rejects.toThrow(/no lease/);
       expect(await cutOff.expireLeases()).toMatchObject([{ keys: ['b'] }]);
       expect(await cluster.dump()).toEqual({ c: '', d: '' });
       const unused = await cluster.link();

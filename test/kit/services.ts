@@ -320,6 +320,51 @@ const ABOUT_OUTAGES: Service[] = [
     },
   },
   {
+    does: 'leaves a member that shuts down',
+    mistake: 'Waits for its watch to end',
+    error: /silent for/,
+    async test(program, isRight) {
+      await using cluster = await startCluster(3, { program });
+      const [other, own] = [await cluster.leader(), await cluster.follower()];
+      const watch = await post(own, 'watch', { create_request: { key: btoa('a') } });
+      let member = own;
+      const leave = (): Etcd => (member = other);
+      watch.text().then(leave, leave);
+      const stopped = cluster.stop(own.name);
+      let errors = 0;
+      for (; member === own; await setTimeout(200)) {
+        if (await succeeds(gatewayPut(member, 'alive'))) continue;
+        errors++;
+        if (isRight) leave();
+      }
+      await stopped;
+      assert.ok(errors < 10, 'it was silent for two seconds');
+    },
+  },
+  {
+    does: 'writes while the leader shuts down',
+    mistake: 'Dies of the first error',
+    error: /dies of the error/,
+    async test(program, isRight) {
+      await using cluster = await startCluster(3, { program });
+      for (let round = 0; round < (isRight ? 1 : 20); round++) {
+        const [leader, { client }] = [await cluster.leader(), await cluster.follower()];
+        let isOver = false;
+        let errors = 0;
+        const working = (async () => {
+          while (!isOver) await client.put('alive', '', { timeoutMs: 1000 }).catch(() => errors++);
+        })();
+        await client.get('alive');
+        await cluster.stop(leader.name);
+        isOver = true;
+        await working;
+        assert.ok(isRight || errors === 0, 'it dies of the error');
+        await cluster.restart(leader.name);
+        await insist(client, 'alive', '');
+      }
+    },
+  },
+  {
     does: 'is given three endpoints',
     mistake: 'Uses only the first',
     error: /connection refused/,

@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { connect as connectHttp2 } from 'node:http2';
 import { createRequire } from 'node:module';
+import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type * as api from '../../src/index.ts';
@@ -236,6 +237,23 @@ it.each([
   expect(verdict).toMatch(calls ? 'passed' : 'no client ever called');
 });
 
+it.each<[string, (etcd: api.Etcd) => Promise<unknown>, boolean]>([
+  ['an idle client', () => setTimeout(300), false],
+  ['a call', ({ client }) => client.get('a', { timeoutMs: 100 }), true],
+  [
+    'a request',
+    ({ clientUrls }) => fetch(`${clientUrls}/version`, { signal: AbortSignal.timeout(100) }),
+    true,
+  ],
+])('the pause of a single member beside %s is hit: %s', async (_, meanwhile, isHit) => {
+  await using etcd = await startEtcd();
+  await etcd.client.get('a');
+  const pause = etcd.pause().optional();
+  await meanwhile(etcd).catch(() => undefined);
+  if (isHit) await expect.poll(() => pause.hits).toBeGreaterThan(0);
+  else expect(pause.hits).toBe(0);
+});
+
 it('a client that only a cut link has refused counts as a client', async () => {
   await using etcd = await startEtcd();
   const link = await etcd.link();
@@ -332,18 +350,7 @@ describe('the downtime of a restart', () => {
     ['an idle member', 1, {}, nothing, 1000],
     ['a member with a watch', 1, {}, watching, 8000],
     ['a crashed member with a watch', 1, {}, then(watching, (one) => one.crash()), 1000],
-    ['a member that was stopped with a watch', 1, {}, then(watching, (one) => one.stop()), 8000],
-    [
-      'one that has been stopped for long',
-      1,
-      {},
-      then(
-        watching,
-        (one) => one.stop(),
-        (one) => one.advance('9s'),
-      ),
-      1000,
-    ],
+    ['a member that was stopped with a watch', 1, {}, then(watching, (one) => one.stop()), 1000],
     ['a member of a cluster', 3, {}, nothing, 100],
     ['a member of a cluster with a watch', 3, {}, watching, 7100],
     ['a member with the option', 1, { downtime: '3s' }, watching, 3000],
@@ -364,6 +371,26 @@ describe('the downtime of a restart', () => {
     expect(Math.abs(awayMs - expectedMs)).toBeLessThan(500);
   });
 
+  it('begins with a shutdown that serves open streams and no new calls, until they end', async () => {
+    await using cluster = await startCluster(3);
+    const [leader, member] = [await cluster.leader(), await cluster.follower()];
+    const client = connect(member.clientUrls);
+    const watcher = client.watch('a');
+    await watcher.ready();
+    const stopped = cluster.stop(member.name);
+    await expect.poll(() => gatewayPut(member, 'b').catch(() => 'refused')).toBe('refused');
+    await leader.client.put('a', '1');
+    expect((await watcher.next()).value?.value).toBe('1');
+    await client.close();
+    await stopped;
+    const times = cluster
+      .callLog()
+      .entries.flatMap((entry) =>
+        'text' in entry && /open streams|stopped$/.test(entry.text) ? [entry.timeMs] : [],
+      );
+    expect(Number(times[1]) - Number(times[0])).toBeLessThan(7000);
+  });
+
   it('ends with the test, which is told why it has timed out', async () => {
     const warnings = spyOnWarnings('ETCD_NODE_UNFINISHED_RESTART');
     const { etcd, endBody, logs, close } = await startLogged({ downtime: '1h' });
@@ -374,7 +401,7 @@ describe('the downtime of a restart', () => {
     endBody();
     await Promise.all(restarts);
     expect(warnings()).toEqual([expect.stringContaining('raise its timeout')]);
-    expect(logs()).toContain('the test ended during a restart');
+    expect(logs()).toContain('the test ended during a restart or stop');
   });
 
   it('ends on close(), and causes no warning once it is over', async () => {

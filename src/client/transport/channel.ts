@@ -35,9 +35,13 @@ const WINDOW_BYTES = 4 * 1024 * 1024;
 
 let grpc: typeof Grpc;
 
-export async function openGrpcChannel(url: string, options: ChannelOptions): Promise<Channel> {
+export async function loadGrpc(): Promise<void> {
   grpc ??=
     (isolatedRequire('@grpc/grpc-js') as typeof Grpc | null) ?? (await import('@grpc/grpc-js'));
+}
+
+export async function openGrpcChannel(url: string, options: ChannelOptions): Promise<Channel> {
+  await loadGrpc();
   return new GrpcChannel(url, options);
 }
 

@@ -99,7 +99,10 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * @throws `ValueError` if there is none, as in a cluster of one.
    */
   follower(): Promise<Etcd>;
-  /** Shuts a member down, and closes its own `client`. A leader transfers its leadership first. */
+  /**
+   * Shuts a member down, and closes its own `client`. Like etcd, it first serves its open streams
+   * for up to 7 s (see the option `downtime`), and a leader then transfers its leadership.
+   */
   stop(name: string): Promise<void>;
   /**
    * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
@@ -351,8 +354,9 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
 
   async stop(name: string): Promise<void> {
     const host = this.#host(name);
-    if (host.isRunning) this.#group.noteOutage(host, 'stop');
-    await this.#handle(host).close();
+    await this.#group.promptly(async () => {
+      await Promise.all([this.#handle(host).closeClient(), this.#group.shutDown(host, 'stop')]);
+    });
   }
 
   crash(name: string): Promise<void> {

@@ -95,7 +95,10 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   disturbDisk(fault?: DiskFault): Fault;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Fault;
-  /** Shuts the member down until `restart`. It keeps its data and ports; `client` stays open. */
+  /**
+   * Shuts the member down until `restart`. It keeps its data and ports; `client` stays open. Like
+   * etcd, it first serves its open streams for up to 7 s: see the option `downtime`.
+   */
   stop(): Promise<void>;
   /**
    * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
@@ -395,10 +398,7 @@ export class MemberHandle extends ScopedCalls implements Etcd {
   }
 
   stop(): Promise<void> {
-    return this.#group.promptly(() => {
-      if (this.#host.isRunning) this.#group.noteOutage(this.#host, 'stop');
-      return this.#host.stop('alone');
-    });
+    return this.#group.promptly(() => this.#group.shutDown(this.#host, 'stop'));
   }
 
   async crash(): Promise<void> {

@@ -17,6 +17,12 @@ export class Pause {
   readonly #held: (() => void)[] = [];
   #heldBytes = 0;
   #isPaused = false;
+  readonly #isHitByClients: boolean;
+
+  /** By default each delayed callback is a hit. With `isHitByClients`, only a client's data is. */
+  constructor(isHitByClients = false) {
+    this.#isHitByClients = isHitByClients;
+  }
 
   get isPaused(): boolean {
     return this.#isPaused;
@@ -38,8 +44,12 @@ export class Pause {
   /** Runs `fn` now, or when the pause ends. */
   run(fn: () => void): void {
     if (!this.#isPaused) return fn();
-    for (const onHit of this.#faults.hit(() => true)) onHit?.();
+    if (!this.#isHitByClients) this.#hit();
     this.#held.push(fn);
+  }
+
+  #hit(): void {
+    for (const onHit of this.#faults.hit(() => true)) onHit?.();
   }
 
   /** Wraps a clock. Time passes during a pause, and a missed timer fires once on resuming. */
@@ -75,6 +85,9 @@ export class Pause {
     this.#sockets.add(socket);
     socket.once('close', () => this.#sockets.delete(socket));
     if (this.#isPaused) socket.cork();
+    if (!this.#isHitByClients) return;
+    this.#hit();
+    socket.on('data', () => this.#hit());
   }
 
   /** Wraps `gate` so that requests wait during a pause. `onHeld` gets each waiting unary call. */

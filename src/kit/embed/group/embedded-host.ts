@@ -57,13 +57,15 @@ interface Run {
 }
 
 export class EmbeddedHost extends Host {
-  readonly pause: Pause = new Pause();
+  readonly pause: Pause;
   readonly disk: DiskFaults;
   readonly writes: WriteBarrier = new WriteBarrier();
   /** The in-memory data directory, or null for a member on disk. */
   directory: MemoryDataDir | null;
   /** The most recent member, running or not. */
   latest: Member | null = null;
+  /** Whether the member still runs, but takes no new calls. */
+  isRefusing = false;
   readonly #around: Surroundings;
   #run: Run | null = null;
   #stopped: Promise<void> = Promise.resolve();
@@ -71,6 +73,8 @@ export class EmbeddedHost extends Host {
   constructor(settings: GivenSettings, around: Surroundings) {
     super(settings, around.plan);
     this.directory = around.plan.isInMemory ? new MemoryDataDir() : null;
+    // Without peers, only a client can notice a pause.
+    this.pause = new Pause(!around.isCluster && settings.initialCluster === undefined);
     this.disk = new DiskFaults(around.time.delayClock);
     this.#around = around;
   }
@@ -230,9 +234,8 @@ export class EmbeddedHost extends Host {
     const run = this.#run;
     if (run === null) return this.#stopped;
     this.#run = null;
-    const { calls, time } = this.#around;
-    const isDraining = ending === 'alone' && calls.hasStreams(this.name);
-    this.drainingSinceMs = isDraining ? time.clock.monotonic() : null;
+    this.isRefusing = false;
+    const { calls } = this.#around;
     calls.log.noteFault('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
     const stopped = run.member?.close(ending) ?? run.opened.close();
     // The next start awaits `#stopped`, so it must not reject. The caller still gets the error.
@@ -259,6 +262,12 @@ export class EmbeddedHost extends Host {
 
   severClients(isSevered: boolean): void {
     this.running?.severClients(isSevered);
+  }
+
+  refuseClients(): void {
+    this.isRefusing = true;
+    this.pause.clear();
+    this.running?.refuseClients();
   }
 
   heal(): void {

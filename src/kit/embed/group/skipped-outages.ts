@@ -130,8 +130,8 @@ export class SkippedOutages {
       if (applies) yield `${rule.text} was active`;
     }
     if (leaderOf(this.#group) === undefined) yield 'etcd had no leader';
-    for (const { disk, name, pause, running } of this.#members) {
-      if (running === null) yield `${name} was down`;
+    for (const { disk, isRefusing, name, pause, running } of this.#members) {
+      if (running === null || isRefusing) yield `${name} was down`;
       if (pause.isPaused) yield `${name} was paused`;
       if (disk.hasFault) yield `the disk of ${name} had a fault`;
     }

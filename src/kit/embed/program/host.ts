@@ -226,8 +226,7 @@ export class ProgramHost extends Host {
     this.#run = null;
     const { calls, plan, processes } = this.#around;
     calls.log.noteFault('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
-    this.#front.stopListening();
-    this.#isOpen = false;
+    this.refuseClients();
     // When all members stop, none waits for its clients, nor saves data that is then deleted.
     if (ending === 'together') this.#front.cut().clear();
     const isKilled = ending === 'killed' || (ending === 'together' && plan.isInMemory);
@@ -259,6 +258,11 @@ export class ProgramHost extends Host {
     if (isSevered === (this.#severed !== null)) return;
     this.#severed?.clear();
     this.#severed = isSevered ? this.#front.cut() : null;
+  }
+
+  refuseClients(): void {
+    this.#front.stopListening();
+    this.#isOpen = false;
   }
 
   heal(): void {

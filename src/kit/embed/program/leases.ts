@@ -42,17 +42,20 @@ export async function expireLeases(
 ): Promise<ExpiredLease[]> {
   checkSelection(link, options);
   if (options.notifyHolder === true) throw group.refusal('the option notifyHolder');
-  const waits = link !== null && options.key === undefined;
-  if (waits && !link.isCutOff) throw group.refusal('a prefix on a link that is not cut off');
+  if (link?.isCutOff === false) throw group.refusal('expireLeases() of a link that is not cut off');
   if (link?.wasUsed === false) {
     throw new ValueError(`expireLeases(): ${link.name} holds no lease: no client has used it`);
   }
-  const leases = leasesWithKey(await allLeases(client), link, options);
-  if (waits && leases.some(({ ttlSeconds }) => ttlSeconds > WAITED_TTL_SECONDS_MAX)) {
+  const all = await allLeases(client);
+  if (link !== null && all.length === 0) {
+    throw new ValueError(`expireLeases(): ${link.name} holds no lease`);
+  }
+  const leases = leasesWithKey(all, link, options);
+  if (link !== null && leases.some(({ ttlSeconds }) => ttlSeconds > WAITED_TTL_SECONDS_MAX)) {
     throw group.refusal(`a link's expireLeases() beside a TTL over ${WAITED_TTL_SECONDS_MAX} s`);
   }
   group.calls.log.noteFault('state', expiryCallText(link, options));
-  if (waits) {
+  if (link !== null) {
     const expired = await awaitExpiry(client, leases, link);
     if (expired !== null) return expired.map(asExpired);
     const text =

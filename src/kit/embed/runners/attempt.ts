@@ -16,18 +16,23 @@ export class Attempt<Running extends Started<Etcd | EtcdCluster>> {
 
   /**
    * The stack of `origin` leads to the line of the test that asked for etcd. `skip` is null if the
-   * runner cannot skip this test, which then fails instead.
+   * runner cannot skip this test, which then fails instead. `failure` returns an error that the
+   * runner already knows of.
    */
   constructor(
     name: string,
     origin: Error,
     start: (skip: Skip) => Promise<Running>,
     skip: Skip | null,
+    failure: () => unknown = () => undefined,
   ) {
     this.#name = name;
     this.#origin = origin;
     this.starting = attributedTo(origin, async () => {
       this.started = await start((reason) => {
+        // A refusal during the cleanup must not turn a failed test into a skipped one.
+        this.report(failure());
+        if (this.#hasFailed) return;
         this.isSkipped = skip !== null;
         skip?.(reason);
       });

@@ -141,7 +141,7 @@ function concurrently(start: Start, test: Declaration, isTable: boolean): Callba
   const index = children.length;
   return async (...row) => {
     // Jest 30 loads no module once any concurrent test has ended, so load the client's now.
-    await import('../../../client/transport/channel.ts');
+    await (await import('../../../client/transport/channel.ts')).loadGrpc();
     const entry = isTable ? undefined : (children[index] as CircusTest | undefined);
     const run = new TestRun(start, test, skipOf(entry));
     unfinished.add(run);
