@@ -84,13 +84,15 @@ export class Probes {
   }
 
   async createTable(primary: string): Promise<void> {
+    // A delayed standby would hold the lock of a `truncate` for its whole delay, and block reads.
     await this.query(
       primary,
       `set synchronous_commit = local;
       create schema if not exists etcd_node_lab;
       create table if not exists ${TABLE} (run int, id int, primary key (run, id));
       create table if not exists ${CLIENT_TABLE} (run int, id int);
-      truncate ${TABLE}, ${CLIENT_TABLE};
+      delete from ${TABLE};
+      delete from ${CLIENT_TABLE};
       insert into ${TABLE} values (${this.#run}, 0)`,
     );
   }
