@@ -71,7 +71,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
       appendFileSync(file, `log: {dir: ${join(labDir(), node)}}\n`);
     }
     const lab = launch(['--failsafe']);
-    lab.child.stdin?.end('# a comment\nswitchover\nisolate\nverdict\n');
+    lab.child.stdin?.end('# a comment\nswitchover\npartition\nverdict\n');
     expect(await lab.exitCode).toBe(1);
     expect(lab.output()).toMatch(/lab> switchover.* pg\d +promoted self.*All replicas follow/s);
     expect(lab.output()).toContain('no TLS for REST in pg1.yml');
@@ -172,7 +172,7 @@ postgresql:
       chmodSync(home, 0o777);
       const env = { ...process.env, HOME: home };
       const lab = launch([...SMALL, '--dir', join(home, 'lab')], { ...account, env, cwd: home });
-      lab.child.stdin?.end('freeze-postgres replica for 1s\nisolate for 1s\n');
+      lab.child.stdin?.end('freeze-postgres replica for 1s\npartition for 1s\n');
       return lab;
     });
     for (const lab of labs) await lab.printed(/lab> partition.*All replicas follow.*End of input/s);
