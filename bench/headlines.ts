@@ -26,6 +26,7 @@ const COMPARED: readonly Compared[] = [
   ['Longest wait when the leader is killed', 'failover-kill', 'wait', wait],
   ['Restart with a million keys', 'million', 'restartMs', ms],
   ['CPU time of a cold list of 100 000 aged keys', 'aged-small', 'list-first.cpu', ms],
+  ['CPU time to compact them, with little to delete', 'aged-small', 'compact-routine.cpu', ms],
   ['Peak memory, empty', 'start', 'rss', mib],
   ['Peak memory, a million keys', 'million', 'rss', mib],
 ];
