@@ -98,7 +98,9 @@ describe('a benchmark run', () => {
     const { stdout } = await bench(`--against=${deb}`, '--rows=start,etcdctl');
     expect(stdout).toContain(`etcd-node / ${basename(deb)}`);
     expect(stdout).toMatch(/CPU time until then, ms \| [1-9][\d ]* \/ [1-9]/);
-    const broken = await buildDebVariant(deb, directory, "sed -i '1a exit 3' usr/bin/etcdctl");
+    // The programs are hard links to one executable, so this one is replaced and not overwritten.
+    const change = "printf '#!/bin/sh\\nexit 3\\n' | install /dev/stdin usr/bin/etcdctl";
+    const broken = await buildDebVariant(deb, directory, change);
     await expect(
       bench(`--dist=${broken}`, '--against=none', '--rows=etcdctl'),
     ).rejects.toMatchObject({
