@@ -10,6 +10,11 @@ import { until } from '../support/until.ts';
 
 /** Twice the default, so that even on a busy machine the calls are sent before the election. */
 const ELECTION_MS = 2000;
+/**
+ * Embedded members tick together, so two that draw the same timeout split the vote. After two split
+ * votes, a read can time out before there is a leader. Short ticks give more timeouts to draw from.
+ */
+const HEARTBEAT_MS = 20;
 const CALL_MS_MAX = 60_000;
 const KEY = btoa('key');
 const LEASE = '7';
@@ -148,7 +153,7 @@ it.each(Object.entries(PLAYS))(
       {},
       { behaveAs: 'etcd-node' },
     ];
-    const timing = { heartbeatInterval: 100, electionTimeout: ELECTION_MS };
+    const timing = { heartbeatInterval: HEARTBEAT_MS, electionTimeout: ELECTION_MS };
     const subjects = servers.map((options) => startCluster(3, { ...options, ...timing }));
     const all = Promise.allSettled(subjects);
     const plays = subjects.map((subject) => played(play, subject, all));
