@@ -27,7 +27,7 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
       (dependency) => new RegExp(`^${dependency}(/|$)`),
     ),
     checks: { ineffectiveDynamicImport: false }, // Lazy in one program, eager in another.
-    transform: { target: 'node20', inject },
+    transform: { target: 'node26', inject },
     output: {
       dir: 'dist',
       format,
@@ -51,7 +51,7 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
 /** CommonJS starts faster than ES modules, but calls between its chunks are slow. */
 function program(name: string): RolldownOptions {
   const options = forNode(name, 'cjs', { [`${name}.js`]: 'launch', [`${name}.cjs`]: name });
-  const test = (id: string): boolean => !id.endsWith('launch.ts');
+  const test = (id: string): boolean => !/(launch|supported-node)\.ts$/.test(id);
   const codeSplitting = { groups: [{ name: 'core', tags: ['$initial' as const], test }] };
   return { ...options, output: { ...options.output, codeSplitting } };
 }

@@ -1,4 +1,5 @@
-// `npm run bench`. Node 20 cannot run TypeScript, so this bundles the runner and starts it.
+// `npm run bench`. This bundles the runner and starts it. Some of its scripts run inside the
+// measured processes, where Node's type stripping would add time and memory.
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -37,9 +37,9 @@ const DEPENDS = {
     rpm: 'glibc >= 2.28, libatomic, libgcc, libstdc++',
   },
   host: {
-    deb: 'nodejs (>= 20.19)',
+    deb: 'nodejs (>= 26.9)',
     // An epoch outranks any version, and vendors give nodejs different ones, so each has a minimum.
-    rpm: '((nodejs >= 20.19 without nodejs >= 1:0) or (nodejs >= 1:20.19 without nodejs >= 2:0) or nodejs >= 2:20.19)',
+    rpm: '((nodejs >= 26.9 without nodejs >= 1:0) or (nodejs >= 1:26.9 without nodejs >= 2:0) or nodejs >= 2:26.9)',
   },
 };
 /** What a package of a dependency carries for those who build it. */

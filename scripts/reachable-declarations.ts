@@ -1,6 +1,6 @@
 /**
  * Tree shaking for declaration files: keeps the statements that the entry points' exports refer to,
- * directly or not. rolldown-plugin-dts does this too, but does not run on Node 20.
+ * directly or not.
  */
 
 import { posix } from 'node:path';

@@ -1,5 +1,9 @@
 /** The main entry point: the test kit, the simulator, and a client for any etcd v3 server. */
 
+import { checkNode } from './base/supported-node.ts';
+
+checkNode();
+
 export { EtcdError } from './base/errors.ts';
 export type { Fault } from './base/fault.ts';
 export { ValueError } from './base/value-error.ts';

@@ -1,5 +1,6 @@
 /** `import { test } from 'etcd-node/jest'`: Jest's `test`, with a new etcd for each test. */
 
+import { checkNode } from './base/supported-node.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -10,6 +11,8 @@ import { jestHooks, jestTest } from './kit/embed/runners/jest.ts';
 import { clusterKit, memberKit } from './kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures } from './kit/embed/runners/test-run.ts';
 import type { JestTest } from './kit/embed/runners/types.ts';
+
+checkNode();
 
 /**
  * Jest's `test`, with a new member for each test.

@@ -4,12 +4,16 @@
  * compile cache covers only modules that are loaded after it is enabled.
  */
 
-import Module, { createRequire } from 'node:module';
+import { createRequire, enableCompileCache, flushCompileCache } from 'node:module';
+import { checkNode } from './base/supported-node.ts';
 
-/** Both functions are missing in Node 20. */
-const cache = Module as { enableCompileCache?(): unknown; flushCompileCache?(): void };
-
-cache.enableCompileCache?.();
+try {
+  checkNode();
+} catch (error) {
+  process.stderr.write(`${(error as Error).message}\n`);
+  process.exit(1);
+}
+enableCompileCache();
 createRequire(import.meta.url)(import.meta.filename.replace(/\.js$/, '.cjs'));
 // Node would write the cache at a normal exit, but a server usually exits on a signal.
-cache.flushCompileCache?.();
+flushCompileCache();

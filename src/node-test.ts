@@ -1,5 +1,6 @@
 /** `import { test } from 'etcd-node/node-test'`: `node:test`, with a new etcd for each test. */
 
+import { checkNode } from './base/supported-node.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -10,6 +11,8 @@ import { nodeHooks, nodeTest } from './kit/embed/runners/node-test.ts';
 import { clusterKit, memberKit } from './kit/embed/runners/suite.ts';
 import { clusterFixtures, memberFixtures } from './kit/embed/runners/test-run.ts';
 import type { NodeTest } from './kit/embed/runners/types.ts';
+
+checkNode();
 
 /**
  * The `test` of `node:test`, with a new member for each test.

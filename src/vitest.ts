@@ -1,6 +1,7 @@
 /** `import { test } from 'etcd-node/vitest'`: an etcd for each test that asks for one. */
 
 import { test as base, beforeEach } from 'vitest';
+import { checkNode } from './base/supported-node.ts';
 import type {
   ClusterFixture,
   ClusterFixtureOptions,
@@ -18,6 +19,7 @@ import {
   vitestTest,
 } from './kit/embed/runners/vitest.ts';
 
+checkNode();
 checkVersion(base);
 
 /** The fixtures of Vitest's `test`. */

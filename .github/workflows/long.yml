@@ -32,7 +32,7 @@ jobs:
     runs-on: ubuntu-latest
     # The stages need Debian 12's packages, namespaces and loop devices.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --init --privileged --volume /dev:/dev
     timeout-minutes: 120
     steps:

@@ -80,7 +80,7 @@ export class Session {
 
   async #anyMember(path: string, body: object, deadlineMs: number | undefined): Promise<Reply> {
     const { ports, signal } = this.#options;
-    for (let msMax = ATTEMPT_MS; ; ) {
+    for (let msMax = ATTEMPT_MS; ;) {
       const first = this.#port;
       const others = ports.filter((port) => port !== first);
       for (const port of [first, ...others]) {

@@ -13,15 +13,6 @@ const SOCK_CLOEXEC = 0o2000000;
 
 const JOURNAL_SOCKET = '/run/systemd/journal/socket';
 
-interface Libc {
-  socket(domain: number, type: number, protocol: number): number;
-  connect(descriptor: number, address: Buffer, length: number): number;
-}
-
-interface Ffi {
-  dlopen(path: string, definitions: Record<keyof Libc, object>): { functions: Libc };
-}
-
 /** A socket that cannot be opened is left out, as are all where node:ffi is unavailable. */
 export function openSystemdSockets(): void {
   const { NOTIFY_SOCKET: notify = '' } = process.env;
@@ -30,10 +21,9 @@ export function openSystemdSockets(): void {
   if (existsSync(JOURNAL_SOCKET)) open('JOURNAL_FD', JOURNAL_SOCKET, SOCK_NONBLOCK);
 }
 
-function loadLibc(): Libc | undefined {
+function loadLibc() {
   try {
-    const ffi = process.getBuiltinModule('node:ffi') as Ffi | undefined;
-    return ffi?.dlopen('libc.so.6', {
+    return process.getBuiltinModule('node:ffi').dlopen('libc.so.6', {
       socket: { arguments: ['int32', 'int32', 'int32'], return: 'int32' },
       connect: { arguments: ['int32', 'buffer', 'uint32'], return: 'int32' },
     }).functions;

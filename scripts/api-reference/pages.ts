@@ -47,8 +47,7 @@ generated from the doc comments that your editor shows.
 - Import from \`etcd-node\`, unless a heading names another entry point.
 - In the examples, \`client\` is the result of \`connect\`, and \`etcd\` is the result of
   \`startEtcd\`.
-- \`await using\` closes an object at the end of its block. It needs TypeScript 5.2 or Node.js 24;
-  otherwise, close the object yourself.
+- \`await using\` closes an object at the end of its block.
 - Where a function returns a promise, "throws" means that the promise rejects.
 - An error such as \`etcdErrors.leaseNotFound\` stands for a \`ClientError\` for which
   \`error.is(etcdErrors.leaseNotFound)\` is true.`;

@@ -81,7 +81,7 @@ export async function verifyBackup(
   const hash = createHash('sha256');
   const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
   async function* chunks(): AsyncGenerator<Uint8Array> {
-    for (let at = 0; at < bytes; ) {
+    for (let at = 0; at < bytes;) {
       const { bytesRead } = await file.read(buffer, 0, Math.min(READ_BYTES, bytes - at), at);
       if (bytesRead === 0) return;
       at += bytesRead;

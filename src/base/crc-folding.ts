@@ -58,7 +58,7 @@ export function foldForCrc(
   if (folding === null) return null;
   const scratch = new Uint8Array(folding.memory.buffer);
   let length = 0;
-  for (let at = from; at < to; ) {
+  for (let at = from; at < to;) {
     const part = bytes.subarray(at, Math.min(to, at + scratch.length - length));
     scratch.set(part, length);
     if (at === from) {

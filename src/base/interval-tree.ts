@@ -45,7 +45,7 @@ export class IntervalTree<T> {
       parent: null,
       children: [null, null],
     };
-    for (let at = this.#root; at !== null; ) {
+    for (let at = this.#root; at !== null;) {
       node.parent = at;
       at = at.children[compareIntervals(interval, at.interval) < 0 ? LEFT : RIGHT];
     }
@@ -89,7 +89,7 @@ export class IntervalTree<T> {
   values(): T[] {
     const values: T[] = [];
     const path: Node<T>[] = [];
-    for (let at = this.#root; at !== null || path.length > 0; ) {
+    for (let at = this.#root; at !== null || path.length > 0;) {
       for (; at !== null; at = at.children[LEFT]) path.push(at);
       const node = must(path.pop(), 'the path is not empty');
       values.push(node.value);
@@ -134,7 +134,7 @@ export class IntervalTree<T> {
   #search(range: Interval, visit: (node: Node<T>) => boolean): boolean {
     // Each node on this stack is visited after its left subtree, and before its right one.
     const path: Node<T>[] = [];
-    for (let at = this.#root; ; ) {
+    for (let at = this.#root; ;) {
       while (at !== null) {
         const where = comparePosition(range, at.interval);
         // Prune the subtree exactly as etcd does. This affects the result for an inverted range.
@@ -151,7 +151,7 @@ export class IntervalTree<T> {
   }
 
   #find(interval: Interval): Node<T> | null {
-    for (let at = this.#root; at !== null; ) {
+    for (let at = this.#root; at !== null;) {
       const order = compareIntervals(interval, at.interval);
       if (order === 0) return at;
       at = at.children[order < 0 ? LEFT : RIGHT];

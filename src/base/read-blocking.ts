@@ -21,7 +21,7 @@ export function readBlocking(descriptor: number, buffer: Buffer): number {
 export function readToEnd(descriptor: number, bytesMax: number): Buffer | null {
   const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
   const chunks: Buffer[] = [];
-  for (let total = 0; total <= bytesMax; ) {
+  for (let total = 0; total <= bytesMax;) {
     const length = readBlocking(descriptor, buffer);
     if (length === 0) return Buffer.concat(chunks);
     chunks.push(Buffer.from(buffer.subarray(0, length)));

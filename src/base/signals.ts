@@ -4,8 +4,8 @@ import { allowManyListeners } from './host.ts';
 
 /**
  * Runs `work` with a signal that aborts when any of `sources` does, and then stops listening to
- * them. For repeated work, prefer it to `AbortSignal.any`, which on Node 20 leaks a reference in
- * every source on each call.
+ * them. For repeated work, prefer it to `AbortSignal.any`, whose signal stays in memory while it
+ * has a listener and no source has aborted.
  */
 export async function withAnySignal<T>(
   sources: readonly AbortSignal[],

@@ -80,7 +80,7 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
   /** The page of each bucket's root. */
   const roots = new Map<string, number>();
   let bucket: Bucket | null = null;
-  for (let id = FIRST_PAGE; id < meta.root; ) {
+  for (let id = FIRST_PAGE; id < meta.root;) {
     const page = await pages.next(id, meta.root);
     const pageId = id;
     id += page.length / PAGE_BYTES;

@@ -62,7 +62,7 @@ function revisionKey(n: number): string {
 
 function pagesWith(image: Buffer, flag: number): Buffer[] {
   const found: Buffer[] = [];
-  for (let id = 0; id * PAGE_BYTES < image.length; ) {
+  for (let id = 0; id * PAGE_BYTES < image.length;) {
     const page = image.subarray(id * PAGE_BYTES);
     const head = readHead(page);
     expect(head.id).toBe(id);

@@ -1,5 +1,5 @@
 import { EventEmitter, once } from 'node:events';
-import { constants, createServer } from 'node:http2';
+import { constants, createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { expect, it } from 'vitest';
@@ -43,7 +43,7 @@ it('a call reports the dial error even if the timeout expires before a retry', a
   await client.put('a', 'b').catch(() => undefined);
   const write = client.put('a', 'b').catch((thrown: unknown) => thrown);
   setTimeout(() => {
-    for (const since = performance.now(); performance.now() - since < 300; );
+    for (const since = performance.now(); performance.now() - since < 300;);
   }, 30);
   expect(await write).toMatchObject({ code: 'UNAVAILABLE', isUnsent: true });
 });
@@ -75,7 +75,7 @@ it('the client does not retry a write whose response was lost, and reports an un
 });
 
 it('the client passes on a grpc-message whose percent-encoding is invalid', async () => {
-  const server = createServer().on('stream', (stream) => {
+  const server = createServer().on('stream', (stream: ServerHttp2Stream) => {
     const refusal = { 'grpc-status': '9', 'grpc-message': '100%' };
     stream.respond({ 'content-type': 'application/grpc', ...refusal }, { endStream: true });
   });
@@ -89,7 +89,7 @@ it('the client passes on a grpc-message whose percent-encoding is invalid', asyn
 });
 
 it("the client reports an unknown outcome for a timeout whose code etcd's proxy has dropped", async () => {
-  const server = createServer().on('stream', (stream) => {
+  const server = createServer().on('stream', (stream: ServerHttp2Stream) => {
     const status = { 'grpc-status': '2', 'grpc-message': 'etcdserver: request timed out' };
     stream.respond({ 'content-type': 'application/grpc', ...status }, { endStream: true });
   });
@@ -101,7 +101,7 @@ it("the client reports an unknown outcome for a timeout whose code etcd's proxy 
 
 it('the client never treats a truncated response stream as complete', async () => {
   const reading = new EventEmitter();
-  const server = createServer().on('stream', async (stream) => {
+  const server = createServer().on('stream', async (stream: ServerHttp2Stream) => {
     stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true });
     stream.once('wantTrailers', async () => {
       stream.sendTrailers({ 'grpc-status': '0' });

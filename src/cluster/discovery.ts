@@ -232,7 +232,7 @@ export class Discovery {
     const found = { clusterSize: size, 'found-peers': members.length };
     this.#log('info', 'waiting for peers from discovery service', found);
     this.#isWaiting = true;
-    for (let latest = revision; ; ) {
+    for (let latest = revision; ;) {
       try {
         await this.#store.changed(this.#membersKey, latest + 1, signal);
       } catch (error) {

@@ -48,7 +48,7 @@ function start(intervalMs = 5000) {
   const periodic = new Periodic({ intervalMs, run });
   let now = 0;
   const pass = async (ms: number): Promise<void> => {
-    for (const until = now + ms; now < until; ) {
+    for (const until = now + ms; now < until;) {
       now += 100;
       periodic.tick(now)?.catch((error: unknown) => bugs.push(error));
       await settle();

@@ -13,7 +13,7 @@ function start(intervalMs: number) {
   });
   let now = 500;
   const pass = async (ms: number): Promise<void> => {
-    for (const until = now + ms; now < until; ) {
+    for (const until = now + ms; now < until;) {
       now += 100;
       periodic.tick(now)?.catch((error: unknown) => bugs.push(error));
       await settle();

@@ -44,7 +44,7 @@ export class PieceReader {
   /** Skips the value of a field whose tag has been read. */
   discard(tag: number): void {
     if ((tag & 7) !== 2) return this.#reader.discard(tag);
-    for (let left = this.#reader.uint32(); left > 0; ) {
+    for (let left = this.#reader.uint32(); left > 0;) {
       const r = this.current();
       left -= r.take(Math.min(left, r.remaining)).length;
     }

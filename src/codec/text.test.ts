@@ -18,7 +18,7 @@ function shown(bytes: Uint8Array): string {
 function expected(bytes: Uint8Array): string {
   const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
   let text = '';
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     let character: string | null = null;
     for (let length = 1; length <= 4 && character === null; length++) {
       try {

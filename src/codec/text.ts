@@ -120,7 +120,7 @@ function quoted(bytes: Uint8Array): string {
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   let text = '';
   let shown = 0;
-  for (let at = 0; at < buffer.length; ) {
+  for (let at = 0; at < buffer.length;) {
     const length = characterBytes(buffer, at);
     const escaped = escapeOf(buffer, at, length);
     if (escaped !== null) {

@@ -66,7 +66,7 @@ export class SendQueue {
   /** Writes the next `bytes` as one DATA frame. */
   sendFrame(output: Output, streamId: number, bytes: number): void {
     let pos = output.openData(streamId, bytes);
-    for (const end = pos + bytes; pos < end; ) {
+    for (const end = pos + bytes; pos < end;) {
       const held = must(this.#pieces[this.#head], 'a frame is no longer than the queue');
       const parts = partsOf(held.piece);
       const part = must(parts[this.#part], 'a queued piece has an unsent part');

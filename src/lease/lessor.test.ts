@@ -344,7 +344,7 @@ describe('many leases', () => {
     const lessor = newPrimary();
     for (let n = 1; n <= 5000; n++) lessor.grant(id(n), 10);
     const seen = new Set<LeaseId>();
-    for (let lease = lessor.nextExpired(10_000); lease !== null; ) {
+    for (let lease = lessor.nextExpired(10_000); lease !== null;) {
       expect(seen.has(lease)).toBe(false);
       seen.add(lease);
       lessor.revoke(lease);

@@ -26,20 +26,10 @@ const REBUILT: Rebuilt = { source: 'wal', kept: 'db.damaged', evidence: [], isVe
 
 type Outcome = Awaited<ReturnType<OnlineRepair['attempt']>>;
 
-/** `Promise.withResolvers`, which Node 20 lacks. */
-function deferred<T>() {
-  let resolve: (value: T) => void = () => {};
-  let reject: (error: Error) => void = () => {};
-  const promise = new Promise<T>((...settlers) => {
-    [resolve, reject] = settlers;
-  });
-  return { promise, resolve, reject };
-}
-
 /** A run that waits for the test to give it a quorum and the outcome of an online repair. */
 class ScriptedRun implements Run {
-  readonly quorum = deferred<void>();
-  readonly outcome = deferred<Outcome>();
+  readonly quorum = Promise.withResolvers<void>();
+  readonly outcome = Promise.withResolvers<Outcome>();
   readonly hooks: RunHooks;
   readonly replica: Replica;
   readonly #steps: string[];
@@ -202,7 +192,7 @@ describe('while a member serves clients,', () => {
 
   it('closing the member during a rebuild waits for the rebuild, and does not reopen the backend', async () => {
     const { supervisor, run, taken, rebuilt, onFatal } = await serving();
-    const rebuild = deferred<Rebuilt>();
+    const rebuild = Promise.withResolvers<Rebuilt>();
     rebuilt.mockReturnValue(rebuild.promise);
     run.outcome.resolve('rebuild');
     run.hooks.onDamage(IN_TABLE);

@@ -157,7 +157,7 @@ it('EventsByKey reads each event only a few times when it returns small batches'
   finish(byKey.within({ from: k('z'), to: k('') }, 0));
   looks = 0;
   const found = [];
-  for (let from = 0; from < all.length; ) {
+  for (let from = 0; from < all.length;) {
     const batch = finish(byKey.within({ from: k('1/'), to: k('10') }, from, 2000));
     found.push(...batch.events);
     from = batch.next;

@@ -176,7 +176,7 @@ export class Sweep {
   ): Promise<void> {
     const { exclusive, batchRowsMax } = this.#deps;
     const stepRowsMax = yieldToLoop === null ? batchRowsMax : limits.stepKeysMax;
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       run.signal.throwIfAborted();
       const count = Math.min(length - at, batchRowsMax - this.#batchRows, stepRowsMax);
       await exclusive.run(async () => work(at, at + count));

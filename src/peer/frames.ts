@@ -170,7 +170,7 @@ export class ByteQueue {
       return bytes;
     }
     const bytes = Buffer.allocUnsafe(count);
-    for (let filled = 0; filled < count; ) {
+    for (let filled = 0; filled < count;) {
       const chunk = must(this.#chunks[0], 'bytes that are available are in a piece');
       const copied = chunk.copy(bytes, filled, this.#at, this.#at + count - filled);
       filled += copied;

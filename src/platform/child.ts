@@ -3,7 +3,8 @@
 import type { ChildProcess } from 'node:child_process';
 import { constants } from 'node:os';
 // Unlike Node's spawn, cross-spawn starts .cmd and .bat programs such as npm on Windows.
-import spawn from 'cross-spawn';
+import { spawn } from 'cross-spawn';
+import { isProgramMissing } from './missing-program.ts';
 import { stdio } from './stdio.ts';
 
 const NOT_EXECUTABLE = 126;
@@ -37,15 +38,6 @@ export function runChild(
     stdio.err(`${program}: ${cause}\n`);
     return isMissing ? NOT_FOUND : NOT_EXECUTABLE;
   });
-}
-
-/**
- * Whether `program` failed to start because no executable has its name. A search of PATH can also
- * fail with EACCES if PATH has an unreadable directory, or ENOTDIR if PATH's last entry is a file.
- */
-export function isProgramMissing(program: string, { code }: NodeJS.ErrnoException): boolean {
-  const isSearched = !program.includes('/');
-  return code === 'ENOENT' || (isSearched && (code === 'EACCES' || code === 'ENOTDIR'));
 }
 
 /**

@@ -194,7 +194,7 @@ class SystemFile implements DiskFile {
 
   async writeLarge(offset: number, bytes: Uint8Array): Promise<void> {
     assert(offset + bytes.length <= this.#zeroingFrom, 'no write into space being reserved');
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       at += (await write(this.#fd, bytes, at, bytes.length - at, offset + at)).bytesWritten;
     }
   }

@@ -8,31 +8,12 @@
  */
 
 import { readFileSync } from 'node:fs';
-import net, { type ListenOptions } from 'node:net';
+import net, { type BoundSocket, type ListenOptions } from 'node:net';
 import { limits } from '../base/limits.ts';
 import { memoryLimitBytes } from '../base/memory-limit.ts';
 
 const IPPROTO_TCP = 6;
 const TCP_NOTSENT_LOWAT = 25;
-
-/** A socket that is bound and does not listen yet. `server.listen` adopts it. */
-interface BoundSocket {
-  fd(): number;
-  close(): void;
-}
-
-interface Libc {
-  setsockopt(fd: number, level: number, name: number, value: Buffer, length: number): number;
-}
-
-interface Ffi {
-  dlopen(path: null, definitions: Record<keyof Libc, object>): { functions: Libc };
-}
-
-/** The classes of node:net that older releases lack. */
-interface NewerNet {
-  readonly BoundSocket: new (address: ListenOptions) => BoundSocket;
-}
 
 interface WarningLog {
   warn(msg: string, fields: Readonly<Record<string, string>>): void;
@@ -94,25 +75,22 @@ function bindWithLimit(address: ListenOptions): BoundSocket {
 
 /** Without a host, this binds as `server.listen` does: to IPv6 and IPv4, or else to IPv4 alone. */
 function bindSocket(address: ListenOptions): BoundSocket {
-  const { BoundSocket } = net as unknown as NewerNet;
-  if (address.host !== undefined) return new BoundSocket(address);
+  if (address.host !== undefined) return new net.BoundSocket(address);
   try {
-    return new BoundSocket({ ...address, host: '::' });
+    return new net.BoundSocket({ ...address, host: '::' });
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') throw error;
-    return new BoundSocket({ ...address, host: '0.0.0.0' });
+    return new net.BoundSocket({ ...address, host: '0.0.0.0' });
   }
 }
 
-function loadLibc(): Libc {
-  const ffi = withoutWarnings(() => process.getBuiltinModule('node:ffi') as Ffi | undefined);
-  if (ffi === undefined || !('BoundSocket' in net)) {
-    throw new Error('setting TCP_NOTSENT_LOWAT needs node:ffi and net.BoundSocket of Node 26');
-  }
+function loadLibc() {
+  const ffi = withoutWarnings(() => process.getBuiltinModule('node:ffi'));
+  if (ffi === undefined) throw new Error('setting TCP_NOTSENT_LOWAT needs node:ffi');
   const setsockopt = {
     arguments: ['int32', 'int32', 'int32', 'buffer', 'uint32'],
     return: 'int32',
-  };
+  } as const;
   return ffi.dlopen(null, { setsockopt }).functions;
 }
 

@@ -112,7 +112,7 @@ export class RowFetcher {
 
   async *#responders(): AsyncGenerator<readonly [MemberId, Index]> {
     this.#probes ??= new Set(this.#donors.active().map((donor) => this.#probe(donor)));
-    for (let at = 0; at < this.#positions.length || this.#probes.size > 0; ) {
+    for (let at = 0; at < this.#positions.length || this.#probes.size > 0;) {
       const next = this.#positions[at];
       if (next === undefined) await Promise.race(this.#probes);
       else {
@@ -134,7 +134,7 @@ export class RowFetcher {
   async #fetchExcept(donor: MemberId, range: KeyRange, own: ReadonlySet<RowKey>): Promise<Row[]> {
     const rows: Row[] = [];
     let bytes = 0;
-    for (let from: string | null = range.from; from !== null && bytes < FETCHED_BYTES_MAX; ) {
+    for (let from: string | null = range.from; from !== null && bytes < FETCHED_BYTES_MAX;) {
       const page: Page | null = await this.#fetchPage(donor, { from, to: range.to });
       for (const { key, value } of page?.rows ?? []) {
         if (own.has(key)) continue;

@@ -63,7 +63,7 @@ it('fetching records from a peer fails once the connection is lost', async () =>
 it("fetching records from a peer leaks no listener or derived signal on the caller's AbortSignal", async () => {
   await requestsTo(1000);
   expect(getEventListeners(signal, 'abort')).toEqual([]);
-  // Node 20 keeps a set with an entry for each signal derived with `AbortSignal.any`.
+  // Node keeps a set with an entry for each signal derived with `AbortSignal.any`.
   const fields = Reflect.ownKeys(signal).map((key) => Reflect.get(signal, key));
   expect(fields.filter((field) => types.isSet(field) && field.size > 0)).toEqual([]);
 });

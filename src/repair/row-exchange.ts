@@ -194,7 +194,7 @@ function decodeFields(bytes: Buffer): Buffer[] | null {
   if (bytes.length <= LENGTH_BYTES) return null;
   if (bytes.readUInt32LE(0) !== crc32c(bytes, 0, LENGTH_BYTES)) return null;
   const fields: Buffer[] = [];
-  for (let at = LENGTH_BYTES; at < bytes.length; ) {
+  for (let at = LENGTH_BYTES; at < bytes.length;) {
     const start = at + LENGTH_BYTES;
     at = start > bytes.length ? start : start + bytes.readUInt32LE(at);
     if (at > bytes.length || fields.length > 2 * PAGE_ROWS + HEADER_FIELDS) return null;

@@ -34,7 +34,7 @@ export async function createFile(
   const file = await open(path, 'wx', FILE_MODE);
   try {
     for (const part of parts) {
-      for (let at = 0; at < part.length; ) at += (await file.write(part, at)).bytesWritten;
+      for (let at = 0; at < part.length;) at += (await file.write(part, at)).bytesWritten;
     }
     if (syncs) await fdatasync(file);
   } finally {

@@ -210,7 +210,7 @@ class MemoryRows implements DurableRows {
         return scanChunks(chunks, range);
       },
       async *walk({ from, to }) {
-        for (let start = from; ; ) {
+        for (let start = from; ;) {
           assert(!closed, 'the snapshot is open');
           const rows = scanChunks(chunks, { from: start, to, limit: WALK_ROWS });
           const last = rows.at(-1);

@@ -254,7 +254,7 @@ export class ValueFiles {
 
 /** Yields the LevelDB keys in a value file, up to the first invalid header. */
 export async function* keysIn(file: ValueFile, reader: SequentialReader): AsyncGenerator<Buffer> {
-  for (let at = 0; at + ENTRY_HEADER_BYTES <= file.bytes; ) {
+  for (let at = 0; at + ENTRY_HEADER_BYTES <= file.bytes;) {
     const header = await reader.bytes(file.number, at, ENTRY_HEADER_BYTES);
     const keyBytes = header.readUInt32LE(0);
     const length = keyBytes + header.readUInt32LE(4);

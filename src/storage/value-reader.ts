@@ -68,7 +68,7 @@ export class RandomReader {
     const value = allocate(length);
     try {
       const descriptor = this.#descriptorOf(file);
-      for (let at = 0; at < length; ) {
+      for (let at = 0; at < length;) {
         const bytes = readSync(descriptor, value, at, length - at, offset + at);
         if (bytes === 0)
           throw corrupt(valueFilePath(this.#database, file), 'the file is truncated');

@@ -17,7 +17,7 @@ it('an accepted socket writes large data completely and in order, in chunks of a
   const writev = vi.spyOn(TLSSocket.prototype, '_writev');
   onTestFinished(() => void vi.restoreAllMocks());
   const server = createServer((raw) => {
-    const socket = new AcceptedSocket(raw, { isServer: true, cert, key });
+    const socket = new AcceptedSocket(raw, { cert, key });
     for (const part of parts) socket.write(part);
     socket.end();
   });

@@ -22,8 +22,9 @@ type Chunk = { chunk: Buffer | string; encoding: BufferEncoding };
 let openCount = 0;
 
 export class AcceptedSocket extends TLSSocket {
-  constructor(transport: Socket, options: TLSSocketOptions) {
-    super(transport, options);
+  constructor(raw: Socket, options: TLSSocketOptions) {
+    const own = { ...options, isServer: true, highWaterMark: raw.writableHighWaterMark };
+    super(raw, own);
     openCount++;
     this.once('close', () => openCount--);
   }
@@ -48,7 +49,7 @@ export class AcceptedSocket extends TLSSocket {
     const next: Done = (error) => {
       if (error || left.length === 0 || this.destroyed) return done(error);
       const piece: Chunk[] = [];
-      for (let room = pieceBytes(); room > 0; ) {
+      for (let room = pieceBytes(); room > 0;) {
         const chunk = left.pop();
         if (chunk === undefined) break;
         piece.push({ chunk: chunk.subarray(0, room), encoding: 'binary' });

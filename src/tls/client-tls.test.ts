@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { Authority, type Certificate, Usage } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { ClientTls } from './client-tls.ts';
-import { takePresented } from './presented.ts';
+import { presentedTo } from './presented.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
 
 let authority: Authority;
@@ -40,7 +40,7 @@ const clientOf = (more: Partial<TlsInfo> = {}): ClientTls =>
 /** Starts a server with this certificate that accepts any client certificate. */
 async function serve({ cert, key }: Certificate): Promise<void> {
   server = createServer({ cert, key, requestCert: true, rejectUnauthorized: false }, (socket) => {
-    const chain = takePresented(socket);
+    const chain = presentedTo(socket);
     seen.push(chain?.[0].subject);
     presented = chain?.join('') ?? '';
     socket.on('error', () => undefined);

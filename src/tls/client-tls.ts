@@ -10,7 +10,7 @@ import type { Log } from '../log/log.ts';
 import { serverProblem } from './dial.ts';
 import { handshakeError } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
-import { connectTls, takePresented } from './presented.ts';
+import { connectTls, presentedTo } from './presented.ts';
 import { allowedProblem, hasCertificate, settingsProblem, type TlsInfo } from './tls-info.ts';
 
 export interface Target {
@@ -91,7 +91,7 @@ export class ClientTls {
 
   /** Verifies the server. As in etcd, auto TLS skips the chain and host name checks. */
   #problem(socket: TLSSocket, host: string, context: SecureContext): string | null {
-    const presented = takePresented(socket);
+    const presented = presentedTo(socket);
     if (presented === null) return 'tls: no certificate';
     const problem = this.#info.selfSigned
       ? null

@@ -6,7 +6,6 @@ import { expect, it, onTestFinished } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { clientContext, connectVerified, verifyingAgent } from './dial.ts';
-import { thisNode } from './presented.ts';
 
 /** An HTTPS server for a thread, which sets `responded` once it has sent its ServerHello. */
 const PROMPT_SERVER = `
@@ -43,43 +42,35 @@ it('the client accepts an HTTPS server whose certificate was issued by the secon
   expect(await post(next.issue(), old.file('both', old.cert + next.cert))).toEqual([200, 1]);
 });
 
-it.each([true, false])(
-  'the client sends no request to a server whose certificate it rejects (Node leak workaround on: %s)',
-  async (is) => {
-    thisNode.leaksChains = is;
-    const ca = new Authority();
-    for (const [cert, error] of [
-      [new Authority().issue(), /unknown authority$/],
-      [ca.issue({ names: [], commonName: 'localhost' }), /relies on legacy Common Name field/],
-      [ca.issue({ names: ['*'] }), /certificate is valid for \*, not localhost$/],
-    ] as const) {
-      expect(await post(cert, ca.certFile)).toEqual([expect.stringMatching(error), 0]);
-    }
-  },
-);
+it('the client sends no request to a server whose certificate it rejects', async () => {
+  const ca = new Authority();
+  for (const [cert, error] of [
+    [new Authority().issue(), /unknown authority$/],
+    [ca.issue({ names: [], commonName: 'localhost' }), /relies on legacy Common Name field/],
+    [ca.issue({ names: ['*'] }), /certificate is valid for \*, not localhost$/],
+  ] as const) {
+    expect(await post(cert, ca.certFile)).toEqual([expect.stringMatching(error), 0]);
+  }
+});
 
-it.each([true, false])(
-  'HTTPS over an existing socket succeeds if the server responds immediately (Node leak workaround on: %s)',
-  async (isRecorded) => {
-    thisNode.leaksChains = isRecorded;
-    const ca = new Authority();
-    const { cert, key } = ca.issue();
-    const responded = new Int32Array(new SharedArrayBuffer(4));
-    const server = new Worker(PROMPT_SERVER, { eval: true, workerData: { cert, key, responded } });
-    onTestFinished(async () => void (await server.terminate()));
-    const [port] = await once(server, 'message');
-    const socket = connect(port, '127.0.0.1');
-    await once(socket, 'connect');
-    const secureContext = clientContext({ cert: '', key: '', cacert: ca.certFile }, silentLog());
-    const options = { socket, secureContext, agent: verifyingAgent() };
-    const sent = request('https://localhost', options).end();
-    // The request takes the socket in the next tick.
-    expect(Atomics.wait(responded, 0, 0, 60_000)).not.toBe('timed-out');
-    const [response] = await once(sent, 'response');
-    expect(response.resume().statusCode).toBe(200);
-    await once(socket, 'close');
-  },
-);
+it('HTTPS over an existing socket succeeds if the server responds immediately', async () => {
+  const ca = new Authority();
+  const { cert, key } = ca.issue();
+  const responded = new Int32Array(new SharedArrayBuffer(4));
+  const server = new Worker(PROMPT_SERVER, { eval: true, workerData: { cert, key, responded } });
+  onTestFinished(async () => void (await server.terminate()));
+  const [port] = await once(server, 'message');
+  const socket = connect(port, '127.0.0.1');
+  await once(socket, 'connect');
+  const secureContext = clientContext({ cert: '', key: '', cacert: ca.certFile }, silentLog());
+  const options = { socket, secureContext, agent: verifyingAgent() };
+  const sent = request('https://localhost', options).end();
+  // The request takes the socket in the next tick.
+  expect(Atomics.wait(responded, 0, 0, 60_000)).not.toBe('timed-out');
+  const [response] = await once(sent, 'response');
+  expect(response.resume().statusCode).toBe(200);
+  await once(socket, 'close');
+});
 
 it('a client without a CA of its own refuses a server that Node does not trust', async () => {
   const { cert, key } = new Authority().issue();

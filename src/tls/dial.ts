@@ -14,7 +14,7 @@ import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
 import { chainError, openSslVerifyError } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
-import { connectTls, type Presented, takePresented } from './presented.ts';
+import { connectTls, type Presented, presentedTo } from './presented.ts';
 import { tapped } from './tapped-socket.ts';
 import { hasCertificate, NO_TLS, settingsProblem } from './tls-info.ts';
 import { certificatesIn, Trust } from './trust.ts';
@@ -73,7 +73,7 @@ export function connectVerified(given: ConnectionOptions, host: string): TLSSock
   const socket = connectTls(all);
   return socket.once('secureConnect', () => {
     const name = options.servername || host;
-    const presented = takePresented(socket);
+    const presented = presentedTo(socket);
     if (presented === null) return void socket.destroy(new TlsError('tls: no certificate'));
     const problem =
       serverProblem(socket, presented, name, trust, realTimeMs()) ??
@@ -91,7 +91,7 @@ export function verifyingAgent(): Agent {
   const createConnection = (options: ConnectionOptions): TLSSocket => {
     const secure = (socket?: Duplex): TLSSocket =>
       connectVerified(withSystemTrust({ ...options, socket }), options.host ?? '');
-    // Node 26 fails a request whose socket already has unread input, such as an early ServerHello
+    // Node fails a request whose socket already has unread input, such as an early ServerHello
     // in a proxy's tunnel. Wrapping the tunnel with `tapped` avoids that.
     return options.socket ? tapped(options.socket as Socket, secure) : secure();
   };

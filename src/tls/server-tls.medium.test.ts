@@ -30,7 +30,6 @@ import { limits } from '../base/limits.ts';
 import { silentLog } from '../log/log.ts';
 import { der, Tag } from './der.ts';
 import { Material } from './material.ts';
-import { thisNode } from './presented.ts';
 import { type Protocols, ServerTls } from './server-tls.ts';
 
 it('the TLS server closes only the affected connection if certificate verification throws', async () => {
@@ -161,9 +160,7 @@ describe('when certificates have no key identifiers,', () => {
     expect((await rejection())['error']).toMatch(/trust both and present only the issuer/);
   });
 
-  it('a client of an untrusted same-subject CA is refused at varied certificate sizes if Node leaks chains', async () => {
-    vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValue(true);
-    onTestFinished(() => void vi.restoreAllMocks());
+  it('a client of an untrusted same-subject CA is refused at varied certificate sizes', async () => {
     await serve();
     const namesake = new Authority();
     // Some size puts the end of Node's input buffer between the certificate and the last message.
@@ -256,9 +253,7 @@ describe('an invalid or incomplete handshake', () => {
     expect(sent).toBeLessThan(100);
   });
 
-  it('times out if bytes trickle in after the ClientHello, on a Node version that leaks certificate chains', async () => {
-    vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValueOnce(true);
-    onTestFinished(() => void vi.restoreAllMocks());
+  it('times out if bytes trickle in after the ClientHello', async () => {
     await serve({ handshakeMsMax: 500 });
     const socket = plain(Buffer.concat([await helloOf(), Buffer.from('1703034000', 'hex')]));
     const drip = setInterval(() => socket.write('x'), 10);

@@ -4,7 +4,7 @@ import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { connect as connectTls } from 'node:tls';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import {
   Authority,
   type Certificate,
@@ -24,23 +24,17 @@ import {
 } from '../../test/support/tls-server.ts';
 import { sourceProblem } from './certificate.ts';
 import { der, Tag } from './der.ts';
-import { thisNode } from './presented.ts';
 
-it.each([true, false])(
-  'a client needs a current certificate for clients from a trusted CA (Node leak workaround on: %s)',
-  async (isOn) => {
-    vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValue(isOn);
-    onTestFinished(() => void vi.restoreAllMocks());
-    await serve({ info: { clientCertAuth: true } });
-    const team = new Authority('team', { issuer: authority });
-    const ask = (leaf: Certificate) => answer({ ...leaf, cert: leaf.cert + team.cert });
-    await ask(team.issue({ commonName: 'alice', usages: [Usage.client] }));
-    await ask(team.issue({ usages: [Usage.server] }));
-    await ask(team.issue({ validDays: [-3, -1] }));
-    await ask(new Authority('other'));
-    expect(accepted).toEqual(['alice']);
-  },
-);
+it('a client needs a current certificate for clients from a trusted CA', async () => {
+  await serve({ info: { clientCertAuth: true } });
+  const team = new Authority('team', { issuer: authority });
+  const ask = (leaf: Certificate) => answer({ ...leaf, cert: leaf.cert + team.cert });
+  await ask(team.issue({ commonName: 'alice', usages: [Usage.client] }));
+  await ask(team.issue({ usages: [Usage.server] }));
+  await ask(team.issue({ validDays: [-3, -1] }));
+  await ask(new Authority('other'));
+  expect(accepted).toEqual(['alice']);
+});
 
 describe("a client certificate's common name", () => {
   it('identifies a user only with --client-cert-auth', async () => {

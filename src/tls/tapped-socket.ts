@@ -78,7 +78,7 @@ function recordSplitter(): (chunk: Buffer) => Iterable<Buffer> {
   const header = Buffer.alloc(5);
   let seen = 0;
   return function* (chunk) {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       if (seen < header.length) chunk.copy(header, seen, at);
       // If the chunk ends inside the header, `length` is wrong. That is harmless: it is at least
       // the header's size, so `part` is still the rest of the chunk.

@@ -120,11 +120,10 @@ function systemCertificates(role: 'server' | 'client'): readonly string[] {
   ];
 }
 
-/** Returns the CAs in the macOS or Windows certificate store. This needs Node 22.15 or later. */
+/** Returns the CAs in the macOS or Windows certificate store. */
 function keychain(): readonly string[] {
   if (process.platform !== 'darwin' && process.platform !== 'win32') return [];
-  const node = tls as { getCACertificates?: (type: 'system') => string[] };
-  return node.getCACertificates?.('system') ?? [];
+  return tls.getCACertificates('system');
 }
 
 function filesOf(directory: string): readonly string[] {

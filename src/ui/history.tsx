@@ -27,7 +27,7 @@ function followVersions(gateway: Gateway, path: Bytes): Ask<Versions> {
       all = all.slice(-VERSIONS_MAX);
       show({ all, missing });
     };
-    for (let from = 1; ; ) {
+    for (let from = 1; ;) {
       from = await gateway.watch(only(path), from, { changes, created: () => changes([]) }, signal);
       // A compaction keeps the version that was current then, but a watch does not return it.
       const { found } = await gateway.get(path, from);

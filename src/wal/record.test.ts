@@ -21,7 +21,7 @@ const FILES = {
 
 function recordsOf(bytes: Buffer): { records: WalRecord[]; end: number } {
   const records: WalRecord[] = [];
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const frame = frameAt(bytes, offset);
     if (frame.kind !== 'frame') return { records, end: offset };
     records.push(decodeRecord(frame.record));
@@ -72,7 +72,7 @@ describe('frames written by etcd', () => {
       const frames = new EntryFrameVerifier(bytes);
       let found = 0;
       let chain = 0;
-      for (let offset = 0; ; ) {
+      for (let offset = 0; ;) {
         const frame = frameAt(bytes, offset);
         if (frame.kind !== 'frame') break;
         const { type, crc } = decodeRecord(frame.record);

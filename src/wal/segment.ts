@@ -142,7 +142,7 @@ class SegmentReader {
 
   readAll(): Stop {
     const length = this.#bytes.length;
-    for (let offset = 0; ; ) {
+    for (let offset = 0; ;) {
       if (this.#frames.isEntry(offset, this.#crc)) {
         this.#entries.push(offset);
         this.#crc = this.#frames.crc;

@@ -41,7 +41,7 @@ async function buildSample(): Promise<Sample> {
   }
   await wal.close();
   const bytes = await contents(disk);
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const frame = frameAt(bytes, at);
     if (frame.kind !== 'frame') {
       starts.push(at);
@@ -220,7 +220,7 @@ describe('flipped bits', () => {
   test('are reported as corruption in every byte of a frame except its padding', async () => {
     const end = at(sample.starts, -1);
     const padding = new Set<number>();
-    for (let offset = 0; offset < end; ) {
+    for (let offset = 0; offset < end;) {
       const frame = frameAt(sample.bytes, offset);
       if (frame.kind !== 'frame') break;
       for (let i = offset + 8 + frame.record.length; i < frame.end; i++) padding.add(i);
@@ -266,7 +266,7 @@ describe("in a WAL that Go's etcd wrote,", () => {
     }
     const bytes = Buffer.from(frames.finish()).subarray(marked);
     const ends: number[] = [];
-    for (let offset = 0; ; ) {
+    for (let offset = 0; ;) {
       const frame = frameAt(bytes, offset);
       if (frame.kind !== 'frame') break;
       offset = frame.end;

@@ -150,7 +150,7 @@ function chainedFramesAt(bytes: Buffer, at: number): boolean {
 
 /** Whether a sector of the frame is all zeros, ignoring the bytes before the frame. */
 function hasZeroedSector(bytes: Buffer, stop: Stop): boolean {
-  for (let at = stop.offset; at < stop.frameEnd; ) {
+  for (let at = stop.offset; at < stop.frameEnd;) {
     const next = (Math.floor(at / SECTOR_BYTES) + 1) * SECTOR_BYTES;
     if (isZero(bytes, at, Math.min(next, bytes.length))) return true;
     at = next;

@@ -349,7 +349,7 @@ export class Wal {
    */
   async #appendInParts({ entries, hardState }: WalBatch, firstPart: number): Promise<void> {
     await this.append({ entries: entries.slice(0, firstPart), hardState, mustSync: true });
-    for (let from = firstPart; from < entries.length; ) {
+    for (let from = firstPart; from < entries.length;) {
       const to = partEnd(entries, from);
       await this.append({ entries: entries.slice(from, to), hardState: null, mustSync: true });
       from = to;

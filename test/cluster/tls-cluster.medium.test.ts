@@ -22,7 +22,7 @@ function put(url: string, authority: Authority, { cert, key }: Certificate): Pro
   const secure = credentials.createSsl(ca ?? null, keyPem, certPem);
   const options = {
     'grpc.use_local_subchannel_pool': 1,
-    // Node 26 refuses to send an address as a server's name, which grpc-js would do.
+    // Node refuses to send an address as a server's name, which grpc-js would do.
     'grpc.ssl_target_name_override': 'localhost',
   };
   const client = new Client(url.replace('https://', ''), secure, options);

@@ -13,7 +13,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { type PemBlock, readPem } from '../../src/config/pem.ts';
 import { connectVerified } from '../../src/tls/dial.ts';
 import { Material, TlsError, trustOf } from '../../src/tls/material.ts';
-import { takePresented } from '../../src/tls/presented.ts';
+import { presentedTo } from '../../src/tls/presented.ts';
 import { NO_TLS, type TlsInfo } from '../../src/tls/tls-info.ts';
 import { bundledCertificates, Trust } from '../../src/tls/trust.ts';
 import { Authority, ecKeys, nameOf, rsaKeys } from '../support/certificates.ts';
@@ -114,7 +114,7 @@ const subjectsOf = (trust: Trust | null): string[] =>
   sorted(trust?.certificates.map(({ subject }) => subject) ?? []);
 const hasAll = (subjects: unknown): boolean => String(subjects).split(',').length === cas.length;
 
-// Rows T11 and T14: where etcd refuses the file for one block, we may skip that block. We also
+// Rows T11 and T13: where etcd refuses the file for one block, we may skip that block. We also
 // skip a CA under another label, which etcd trusts.
 it('the server trusts the same CAs from a CA file as etcd does', () => {
   const outcomes = compared.flatMap(({ ca, go }) => {
@@ -146,12 +146,11 @@ async function serving(current: () => SecureContext) {
 }
 
 /** The certificates that the server presented, or `null` if the client refused them. */
-async function presentedTo(socket: TLSSocket): Promise<string[] | null> {
+async function chainShownTo(socket: TLSSocket): Promise<string[] | null> {
   let chain: string[] | null = null;
   socket.on('error', () => undefined);
   socket.once('secureConnect', () => {
-    if (!socket.destroyed)
-      chain = takePresented(socket)?.map(({ raw }) => raw.toString('hex')) ?? [];
+    if (!socket.destroyed) chain = presentedTo(socket)?.map(({ raw }) => raw.toString('hex')) ?? [];
     socket.destroy();
   });
   await new Promise((resolve) => socket.once('close', resolve));
@@ -169,7 +168,7 @@ it("the client's `ca` option trusts no CA that Go would not read from the file",
     const at = random.below(cas.length);
     context = contexts[at] ?? null;
     const socket = connectVerified({ ...address, ca: ca.bytes }, 'localhost');
-    const ours = (await presentedTo(socket)) !== null;
+    const ours = (await chainShownTo(socket)) !== null;
     outcomes.push({ story: ca.story, go: go.labeled.includes(cas[at]?.subject ?? ''), ours });
   }
   expectAgreement(outcomes, (ours) => ours === true);
@@ -196,7 +195,8 @@ it('the server presents the same chain as etcd, and refuses the same certificate
     // Row T11: Go and OpenSSL make different checks of the numbers within a key.
     if (readPem(key.bytes).blocks.some(hasOtherNumbers)) continue;
     context = contextOf({ certFile: cert.path, keyFile: key.path, trustedCaFile });
-    const ours = context && (await presentedTo(connect({ ...address, rejectUnauthorized: false })));
+    const ours =
+      context && (await chainShownTo(connect({ ...address, rejectUnauthorized: false })));
     outcomes.push({ story: `${cert.story} with ${key.story}`, go: go.chain, ours });
   }
   expectAgreement(outcomes, (ours) => ours !== null);

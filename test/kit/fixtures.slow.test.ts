@@ -23,7 +23,6 @@ describe('hooks', () => {
   test.afterEach(async ({ etcd }) => void (etcd && events.push(await etcd.client.get('a'))));
   it('ok: takes no fixtures', () => {});
   test('ok: has a service', { seed: { a: '1' }, dataDir: 'kept' }, () => void events.push('tested'));
-  // In Node 20, a suite inherits only the hooks that precede it.
   afterEach(stopService);
 });
 test('ok: follows the hooks', async ({ etcd }) => {
@@ -146,7 +145,7 @@ const CASES = [
   { runner: 'node-test', own: FOR_NODE, tags: [] },
   { runner: JEST, own: FOR_JEST, tags: [] },
   { runner: VITEST, own: FOR_VITEST, tags: [] },
-  { runner: 'vitest@5.1.2', own: FOR_VITEST, tags: ['ci-long'] },
+  { runner: 'vitest@4.1.12', own: FOR_VITEST, tags: ['ci-long'] },
 ];
 
 async function resultOf(runner: string, source: string) {

@@ -191,7 +191,7 @@ describe('manual time', () => {
   const SIMULATION = `import { it } from 'node:test';
 import { simulate } from 'etcd-node';
 it('skip: a simulation', () => simulate({ workers: [({ client }) => client.get('a')] }));`;
-  const OTHER_VERSIONS = ['jest@29.7.0', 'vitest@5.1.2'];
+  const OTHER_VERSIONS = ['jest@29.7.0', 'vitest@4.1.12'];
 
   for (const runner of [...RUNNERS, ...OTHER_VERSIONS]) {
     const tags = RUNNERS.includes(runner) ? [] : ['ci-long'];
@@ -210,9 +210,7 @@ it('skip: a simulation', () => simulate({ workers: [({ client }) => client.get('
     it(`includes a simulation under ${runner}`, { tags }, async () => {
       await using project = await runnerProject(runner, { 'a.test.js': SIMULATION });
       const { code, passed, skipped, output } = await project.run({ ETCD_NODE_PROGRAM: program });
-      // Before version 24, Node does not tell which test is running.
-      const isKnown = runner !== 'node-test' || 'getTestContext' in (await import('node:test'));
-      expect([code, passed, skipped.length], output).toEqual(isKnown ? [0, [], 1] : [1, [], 0]);
+      expect([code, passed, skipped.length], output).toEqual([0, [], 1]);
     });
   }
 

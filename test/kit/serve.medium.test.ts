@@ -25,7 +25,7 @@ async function start(...args: string[]) {
   // This waits for every process that holds the output open.
   const closed = once(child, 'close');
   const { value } = await createInterface(child.stdout)[Symbol.asyncIterator]().next();
-  const env = JSON.parse(value);
+  const env = JSON.parse(value as string);
   const api = controlCaller({ url: env.ETCD_CONTROL_URL, token: env.ETCD_CONTROL_TOKEN });
   return { child, closed, env, api };
 }

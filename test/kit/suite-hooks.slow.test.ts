@@ -136,7 +136,7 @@ const CASES = [
   { runner: 'jest@29.7.0', own: FOR_OTHERS, tags: ['ci-long'] },
   { runner: 'vitest@2.1.9', own: FOR_OTHERS, tags: ['ci-long'] },
   { runner: 'vitest@3.2.4', own: FOR_OTHERS, tags: ['ci-long'] },
-  { runner: 'vitest@5.1.2', own: FOR_OTHERS, tags: ['ci-long'] },
+  { runner: 'vitest@4.1.12', own: FOR_OTHERS, tags: ['ci-long'] },
 ];
 
 for (const { runner, own, tags } of CASES) {

@@ -38,7 +38,7 @@ function simulatedCache(isRight: boolean): Promise<unknown> {
       },
       async cache({ client, clock, state }) {
         const signal = clock.timeout('50s');
-        for (let from = 1; !signal.aborted; ) {
+        for (let from = 1; !signal.aborted;) {
           try {
             for await (const event of client.watch({ prefix }, { signal, from })) {
               state[event.key] = event.value;

@@ -4,18 +4,31 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { it, onTestFinished } from 'vitest';
-import { expectFirstUse, install, runtime, TIMEOUT_MS } from './installation.ts';
+import { expect, it, onTestFinished } from 'vitest';
+import { expectFirstUse, install, run, runtime, TIMEOUT_MS } from './installation.ts';
 
-it('the package installs from a git URL and runs on Node 20.19.0', {
+it('the package installs from a git URL and runs on Node 26.9.0', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'etcd-install-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const project = join(directory, 'project');
   await install(`git+file://${process.cwd()}`, project);
-  await expectFirstUse(
-    [await runtime(`node-${process.platform}-${process.arch}@20.19.0`)],
-    project,
-  );
+  await expectFirstUse([await runtime(`node-${process.platform}-${process.arch}@26.9.0`)], project);
 });
+
+it.each(['20.20.2', '24.24.0', '26.8.2'])(
+  'the programs and the library refuse Node %s',
+  { timeout: TIMEOUT_MS },
+  async (version) => {
+    const node = await runtime(`node-${process.platform}-${process.arch}@${version}`);
+    const programs = ['etcd', 'etcdctl', 'etcdutl'].map((name) => [`dist/${name}.js`, '--help']);
+    const imports = ['etcd-node', 'etcd-node/node-test'].flatMap((name) => [
+      ['-e', `require('${name}')`],
+      ['-e', `import('${name}')`],
+    ]);
+    for (const args of [...programs, ...imports]) {
+      await expect(run([node, ...args])).rejects.toThrow('needs Node.js 26.9 or later');
+    }
+  },
+);

@@ -12,7 +12,7 @@ import { stories } from './projects/stories.ts';
 const run = promisify(execFile);
 const INSTALL_MS_MAX = 600_000;
 const RUN_MS_MAX = 120_000;
-const TOOLS = ['typescript@5.9.3', '@types/node@20.19.30', 'vitest@4.1.12', 'jest@30.2.0'];
+const TOOLS = ['typescript@5.9.3', '@types/node@26.6.13', 'vitest@5.1.2', 'jest@30.5.2'];
 const STRICT = ['--strict', '--exactOptionalPropertyTypes', '--skipLibCheck', 'false'];
 
 const names = stories.map(({ name }) => name);

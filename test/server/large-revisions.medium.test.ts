@@ -52,7 +52,7 @@ async function watch({ clientUrls }: Etcd, fragment: boolean) {
     call.end(JSON.stringify({ create_request }));
   });
   const lines = createInterface({ input })[Symbol.asyncIterator]();
-  const next = async () => JSON.parse((await lines.next()).value).result;
+  const next = async () => JSON.parse((await lines.next()).value as string).result;
   expect(await next()).toMatchObject({ created: true });
   return next;
 }

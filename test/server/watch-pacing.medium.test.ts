@@ -47,7 +47,7 @@ async function gatewayWatch(url: string, key: string) {
     [Symbol.asyncIterator]();
   onTestFinished(() => stop.abort());
   return async () => {
-    const { header, events = [] } = JSON.parse((await lines.next()).value).result;
+    const { header, events = [] } = JSON.parse((await lines.next()).value as string).result;
     const values = events.map(({ kv }: { kv: { value: string } }) => atob(kv.value));
     return { revision: Number(header.revision), values };
   };

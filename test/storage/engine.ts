@@ -103,7 +103,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       const rows = Array.from({ length: 50 }, (_, i) => put(`k${10 + i}`, Buffer.alloc(100_000)));
       await engine.write(rows);
       let seen = 0;
-      for (let from = ALL.from; ; ) {
+      for (let from = ALL.from; ;) {
         const page = await engine.scan({ ...ALL, from, bytesMax: 300_000 });
         const last = page.at(-1);
         if (last === undefined) break;

@@ -1,5 +1,4 @@
-// Keeps what tests and benchmarks download or build, between runs. Plain JavaScript, because the
-// benchmarks import it on Node 20.
+// Keeps what tests and benchmarks download or build, between runs.
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

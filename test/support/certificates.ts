@@ -73,7 +73,7 @@ export const rsaKeys = (modulusLength: number): KeyPair =>
   copyOf(generateKeyPairSync('rsa', { modulusLength }));
 
 /**
- * A generated key shares a mutex with the job that generated it. Node 20 deadlocks if it garbage
+ * A generated key shares a mutex with the job that generated it. Node can deadlock if it garbage
  * collects that job during `asymmetricKeyDetails` or an export as JWK. A copy has its own mutex.
  */
 function copyOf(generated: KeyPair): KeyPair {

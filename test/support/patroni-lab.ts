@@ -45,7 +45,7 @@ export async function untilNothingIsLeft(): Promise<void> {
   await vi.waitFor(() => expect(left()).toEqual([]), { timeout: END_MS_MAX, interval: 200 });
 }
 
-/** What is in a TMPDIR, besides the compile cache that Node 22 and later keep there. */
+/** What is in a TMPDIR, besides the compile cache that Node keeps there. */
 export function temporaryFiles(directory: string): string[] {
   return readdirSync(directory).filter((name) => name !== 'node-compile-cache');
 }

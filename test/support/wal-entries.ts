@@ -6,7 +6,7 @@ import { decodeRecord, frameAt, RecordType } from '../../src/wal/record.ts';
 
 export function walEntries(segment: Buffer): Entry[] {
   const entries: Entry[] = [];
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const frame = frameAt(segment, offset);
     if (frame.kind !== 'frame') return entries;
     const { type, data } = decodeRecord(frame.record);

@@ -217,7 +217,7 @@ function parseShort(
   rest: string[],
   values: Map<string, string[]>,
 ): string | null {
-  for (let letters = arg.slice(1); letters !== ''; ) {
+  for (let letters = arg.slice(1); letters !== '';) {
     const letter = letters[0] ?? '';
     const flag = shortFlag(path, letter);
     if (flag === undefined) return `unknown shorthand flag: ${goRune(letter)} in -${letters}`;

@@ -84,7 +84,7 @@ class FileRows implements Rows {
   }
 
   async *walk({ from, to }: Pick<RowRange, 'from' | 'to'>): AsyncGenerator<PackedRows> {
-    for (let start = from; ; ) {
+    for (let start = from; ;) {
       const rows = await this.scan({ from: start, to, limit: limits.scanPageRowsMax });
       const last = rows.at(-1);
       if (last === undefined) return;

@@ -66,7 +66,7 @@ export async function checkHash(
   }
   const hash = createHash('sha256');
   const end = bytes - HASH_BYTES;
-  for (let at = 0; at < end; ) {
+  for (let at = 0; at < end;) {
     const chunk = await file.read(at, Math.min(READ_BYTES, end - at));
     if (chunk.length === 0) throw new Error('the snapshot was truncated while it was read');
     hash.update(chunk);

@@ -35,7 +35,7 @@ export async function putAll(
   const queue = largestFirst(pairs);
   let opsMax = BATCH_OPS_MAX;
   let bytesMax = BATCH_BYTES_MAX;
-  for (let written = 0; written < queue.length; ) {
+  for (let written = 0; written < queue.length;) {
     const batch = takeBytes(queue.slice(written, written + opsMax), bytesMax);
     try {
       signal?.throwIfAborted();

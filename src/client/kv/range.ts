@@ -105,7 +105,7 @@ export async function* pagesOf(
   const isPaged = first.sortOrder === SortOrder.NONE && pageSize > 0;
   let { key, revision } = first;
   let { timeoutMs } = options;
-  for (let left = first.limit || NEVER; left > 0; ) {
+  for (let left = first.limit || NEVER; left > 0;) {
     const limit = isPaged ? Math.min(left, pageSize) : first.limit;
     const startedAt = requester.waits.now();
     const page = await requester.call(

@@ -23,7 +23,7 @@ export async function historyOf(
   let events: WatchEvent[] = [];
   const isComplete = (): boolean =>
     latest !== undefined && (events.at(-1)?.modRevision ?? 0) >= latest;
-  for (let from = 1; !isComplete(); ) {
+  for (let from = 1; !isComplete();) {
     const request = { ...rangeOf(key), startRevision: from };
     const queue = new WatchQueue(requester, request, { ...options, isAlone: true });
     // For a missing key, only a progress response shows that the watch has caught up. Keep

@@ -114,7 +114,7 @@ export class WatchProgress<W extends Watch> {
   async #deliverWhenQuiet(watches: readonly [number, W][], response: WatchResponse): Promise<void> {
     const revision = response.header?.revision ?? 0;
     let behind = watches.map(([, watch]) => watch);
-    for (let quiet = 0; quiet < QUIET_ROUNDS; ) {
+    for (let quiet = 0; quiet < QUIET_ROUNDS;) {
       behind = behind.filter(({ next }) => next <= revision);
       const before = behind.map(({ next }) => next);
       if (behind[0] === undefined) break;

@@ -6,14 +6,11 @@ import { type CircusTest, circusState } from './circus.ts';
 /** Marks a test as skipped. It may throw the runner's own error for that. */
 export type Skip = (reason: string) => void;
 
-/** Before this version of Node, an error fails the run even if its test is skipped. */
-const NODE_FORGIVING_SKIPS = 24;
-
 /** For a test whose error the kit cannot catch. Node forgives that only in a test that is to do. */
 export function skipUnderNode(context: TestContext, reason: string): void {
   if (Reflect.get(context, 'error')) return;
   context.todo(reason);
-  if (Number.parseInt(process.versions.node, 10) >= NODE_FORGIVING_SKIPS) context.skip(reason);
+  context.skip(reason);
 }
 
 /** Jest cannot skip a running test, so this changes the outcome that Jest is about to record. */
@@ -37,6 +34,6 @@ export function skipRunningTest(reason: string): void {
   if (!current?.concurrent) current?.context?.skip(reason);
   const test = circusState()?.currentlyRunningTest;
   if (test && !test.concurrent) skipUnderJest(test, reason);
-  const context = Object(process.getBuiltinModule('node:test')).getTestContext?.();
-  if (context?.todo !== undefined) skipUnderNode(context, reason);
+  const context = process.getBuiltinModule('node:test').getTestContext?.();
+  if (context !== undefined && 'todo' in context) skipUnderNode(context, reason);
 }

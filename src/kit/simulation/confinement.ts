@@ -31,12 +31,7 @@ let sessionPrototype: object | undefined;
  * Patches real clients and sockets to refuse calls from simulated code. The patches stay until
  * every caller has called the returned function.
  */
-export const trapNetwork: () => Stop = sharedPatches(() => [
-  // Before Node 24, an enabled AsyncLocalStorage slows down every promise in the process.
-  () => started.disable(),
-  trapClients(),
-  ...trapSockets(),
-]);
+export const trapNetwork: () => Stop = sharedPatches(() => [trapClients(), ...trapSockets()]);
 const unreachable = new FinalizationRegistry<Stop>((release) => release());
 
 /** Treats `run` and all async work that it starts as simulated while the traps are installed. */

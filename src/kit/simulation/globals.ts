@@ -60,8 +60,7 @@ export const simulateGlobals: () => Stop = sharedPatches(() => {
   routeClocks();
   routeRandomness();
   routeOthers();
-  // Before Node 24, an enabled AsyncLocalStorage slows down every promise in the process.
-  return [() => current.disable(), ...restores.splice(0)];
+  return restores.splice(0);
 });
 
 export function fractionOf(random: Random): number {

@@ -29,7 +29,7 @@ it('a simulation fails and names the worker if that worker busy-waits on the clo
   timeout: 120_000,
 }, async () => {
   const spinner: SimulationWorker = ({ clock }) => {
-    for (const end = clock.now() + 1; clock.now() < end; );
+    for (const end = clock.now() + 1; clock.now() < end;);
   };
   expect((await failureOf({ workers: { spinner } })).message).toContain('spinner failed: it polls');
 });

@@ -44,7 +44,7 @@ export async function shrink(
 /** Yields the subsets to try: the empty one, then ever smaller groups and their complements. */
 function* subsetsOf(faults: readonly Fault[]): Generator<readonly Fault[]> {
   yield [];
-  for (let size = faults.length; size > 1; ) {
+  for (let size = faults.length; size > 1;) {
     size = Math.ceil(size / 2);
     for (let i = 0; i < faults.length; i += size) yield faults.slice(i, i + size);
     for (let i = 0; i < faults.length; i += size) yield faults.toSpliced(i, size);

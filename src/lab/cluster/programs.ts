@@ -5,7 +5,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import which from 'which';
-import { isProgramMissing } from '../../platform/child.ts';
+import { isProgramMissing } from '../../platform/missing-program.ts';
 import { signalAll } from '../../platform/processes.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
 import { type Lab, quiet, until } from './lab.ts';

@@ -176,7 +176,7 @@ async function gather(
   const walReaches = walReach(disk, effective(config).walDir, recovered.wal);
   const acceptOlderAtMs = clock.monotonic() + OLDER_SNAPSHOT_AFTER_MS;
   let usable = recovered.snapshot.index;
-  for (let waitMs = GATHER_INTERVAL_MS; ; ) {
+  for (let waitMs = GATHER_INTERVAL_MS; ;) {
     await pause(clock, waitMs, signal);
     signal.throwIfAborted();
     if (donors.active().length === 0) continue;

@@ -37,9 +37,7 @@ export class CompactionRunner {
 
   constructor(options: CompactionRunnerOptions) {
     this.#options = options;
-    // Forward the member's shutdown to the running compaction with a single listener. Combining the
-    // signals with `AbortSignal.any` would leak memory on Node 20, where each call leaves a
-    // reference in the long-lived `stopping` signal.
+    // Forward the member's shutdown to the running compaction.
     const { stopping } = options;
     stopping.addEventListener('abort', () => this.#stop.abort(stopping.reason), { once: true });
   }

@@ -259,7 +259,7 @@ class Chunker {
   }
 
   add(bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const part = bytes.subarray(at, at + this.#chunkBytes - this.#filled);
       this.#chunk.set(part, this.#filled);
       this.#filled += part.length;

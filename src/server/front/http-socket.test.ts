@@ -52,7 +52,7 @@ const answerOf = (socket: Socket): Promise<string> =>
 it('the HTTP server yields to the event loop while parsing one-byte chunks', async () => {
   const bytes = 10_000;
   http.prependListener('request', (request) => {
-    // Node 26 merges several chunks into one event.
+    // Node merges several chunks into one event.
     request.on('data', (chunk: Buffer) => {
       const endsMs = performance.now() + 0.02 * chunk.length;
       while (performance.now() < endsMs);

@@ -67,7 +67,7 @@ class Client {
   constructor(headers: string, more: Buffer = Buffer.alloc(0)) {
     this.socket = connect((server.address() as AddressInfo).port, '127.0.0.1');
     this.socket.on('data', (chunk) => {
-      this.received = Buffer.concat([this.received, chunk]);
+      this.received = Buffer.concat([this.received, chunk as Buffer]);
     });
     this.socket.on('close', () => {
       this.ended = true;

@@ -192,7 +192,7 @@ function splitter(message: Message): (length: number) => Uint8Array[] {
   const rest = partsOf(message).toReversed();
   return (length) => {
     const taken: Uint8Array[] = [];
-    for (let left = length; left > 0; ) {
+    for (let left = length; left > 0;) {
       const part = must(rest.pop(), 'the message has these bytes');
       if (part.length > left) rest.push(part.subarray(left));
       taken.push(part.length > left ? part.subarray(0, left) : part);

@@ -83,7 +83,7 @@ export function applyEdit(
   levels: Levels,
   numbers = new Map<number, number>(),
 ): void {
-  for (const fields = new Varints(record, 0); fields.at < record.length; ) {
+  for (const fields = new Varints(record, 0); fields.at < record.length;) {
     const tag = fields.next();
     if (tag === Tag.COMPARATOR) fields.slice();
     else if (tag === Tag.COMPACT_POINTER) {

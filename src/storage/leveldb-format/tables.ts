@@ -114,7 +114,7 @@ export class Table {
     // Include one more block, so that the decoder sees a key beyond the range and stops.
     const end = Math.min(last + 2, this.#blocks.length);
     let ahead = this.#read(first, end);
-    for (let at = first; at < end; ) {
+    for (let at = first; at < end;) {
       const blocks = await ahead;
       const from = at;
       at += blocks.length;

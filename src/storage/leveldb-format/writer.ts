@@ -40,7 +40,7 @@ export async function makeDatabase(
   const tables = new TableWriter(directory, syncs);
   try {
     for await (const some of rows) {
-      for (let at = 0; at < some.length; ) {
+      for (let at = 0; at < some.length;) {
         at = tables.add(some, at);
         if (tables.isFull) await tables.end();
       }

@@ -215,7 +215,7 @@ export class Store implements V2State {
 
   #createParents(path: string, closest: Node, index: number): void {
     if (closest.children === null) throw this.#error('notDir', closest.path);
-    for (let made = closest.path; made !== parentOf(path); ) {
+    for (let made = closest.path; made !== parentOf(path);) {
       made = stepTowards(path, made);
       this.#set(newDirectory(made, index));
     }

@@ -148,7 +148,7 @@ it('no acknowledged write is lost if a wiped member loses power at any point of 
   }
   expect(operations).toBeGreaterThan(4);
   leader.boot();
-  for (operations = 0; await interrupt(operations, 5000); ) operations += 3;
+  for (operations = 0; await interrupt(operations, 5000);) operations += 3;
   await expectRecovery(cluster, emptied);
   expect(written(cluster)).toEqual(['acknowledged']);
 });

@@ -22,7 +22,7 @@ it('a seed gives the same trace in 100 runs', LIMIT, async () => {
 });
 
 async function otherNode(): Promise<string> {
-  const version = process.version.startsWith('v20.') ? '26.15.1' : '20.20.2';
+  const version = process.version === 'v26.9.0' ? '26.15.1' : '26.9.0';
   const name = `node-linux-${process.arch}`;
   const prefix = await cached(`${name}-${version}`, async (path) => {
     await run(

@@ -9,7 +9,7 @@ import { SETS } from './sets.ts';
 
 const SETUP = ['project/mutants/probe.ts', 'support/fresh-modules.ts', 'support/unexpected.ts'];
 
-export async function main(root: string, args: string[]): Promise<number> {
+async function main(root: string, args: string[]): Promise<number> {
   const { values, positionals: ids } = parseArgs({
     args,
     allowPositionals: true,
@@ -59,3 +59,5 @@ function find(mutants: readonly Mutant[], id: string): Mutant {
 function equivalentsIn(text: string): Set<string> {
   return new Set(text.match(/^[0-9a-f]{10}(?= .*\n +\S)/gm));
 }
+
+process.exitCode = await main(join(import.meta.dirname, '../../..'), process.argv.slice(2));

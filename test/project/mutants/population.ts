@@ -9,8 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { cached } from '../../support/cache.mjs';
 
-/** Version 10 needs Node 22. */
-const STRYKER_VERSION = '9.6.1';
+const STRYKER_VERSION = '10.3.0';
 const INSTRUMENTER = '@stryker-mutator/instrumenter';
 const INSTALL_MS_MAX = 300_000;
 

@@ -1,8 +1,7 @@
 // cgroup v2 charges the send buffers of a member's sockets to its memory limit, and v1 does not. On a
-// machine with v1, this file runs itself in User Mode Linux. Expects a fresh build, and Node 26.
+// machine with v1, this file runs itself in User Mode Linux. Expects a fresh build.
 
 import { existsSync, readFileSync } from 'node:fs';
-import { isBuiltin } from 'node:module';
 import { connect, type Socket } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { runWithCgroupV2 } from '../../support/user-mode-linux.ts';
@@ -55,7 +54,7 @@ async function stallWatchers(): Promise<void> {
   expect(socketMib).toBeGreaterThan(16);
 }
 
-it.runIf(CAN_LIMIT && isBuiltin('node:ffi'))(
+it.runIf(CAN_LIMIT)(
   'a member stays within 512 MiB while 1500 JSON watchers do not read',
   { timeout: 900_000 },
   async () => {

@@ -40,7 +40,7 @@ it.runIf(process.platform === 'linux')(
       );
       process.kill(server.pid, 'SIGSTOP');
       for (const { wire } of clients) wire.release();
-      // Node 26 misses a reset that is already there, and Node 20 one that arrives during its work.
+      // The reset is either there already, or arrives while the server works.
       if (round % 2 === 1) {
         process.kill(server.pid, 'SIGCONT');
         await Promise.race(clients.map(({ wire }) => once(wire.tcp, 'data')));

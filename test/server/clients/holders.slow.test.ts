@@ -88,7 +88,7 @@ it.each(CASES)(
       clients.reduce((sum, { wire: { tcp } }) => sum + tcp.bytesRead + tcp.bytesWritten, 0);
     /** The member and its clients all run in this event loop. So if that is idle, they all wait. */
     const settle = async (): Promise<void> => {
-      for (let idleTurns = 0; idleTurns < 20; ) {
+      for (let idleTurns = 0; idleTurns < 20;) {
         const [bytes, tasks] = [traffic(), pendingImmediates()];
         await nextTurn();
         idleTurns = tasks === 0 && traffic() === bytes ? idleTurns + 1 : 0;

@@ -1,8 +1,7 @@
 // What the kernel holds for clients that read slowly or not at all, over real TCP and under a real
-// memory limit. Expects a fresh build, and Node 26 for the limit itself.
+// memory limit. Expects a fresh build.
 
 import { execFileSync } from 'node:child_process';
-import { isBuiltin } from 'node:module';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { freePort } from '../../support/ports.ts';
@@ -25,11 +24,10 @@ const CASES = TRANSPORTS.filter(
 );
 const GATEWAY = CASES.find(({ name }) => name === 'gateway') as Transport;
 const GRPC = CASES.find(({ name }) => name === 'gRPC, large windows') as Transport;
-const HAS_FFI = isBuiltin('node:ffi');
 
 const until = untilWithin(60_000);
 const etcd = (...flags: string[]) => [process.execPath, ...flags, 'dist/etcd.js'];
-const WITHOUT_FFI = HAS_FFI ? etcd('--no-experimental-ffi') : etcd();
+const WITHOUT_FFI = etcd('--no-experimental-ffi');
 
 /** The longest send queue among the connections that were accepted on a port. */
 function longestQueue(port: number): number {
@@ -72,7 +70,7 @@ async function queuedWhilePaused(member: Server, transport: Transport, port = me
   return bytes;
 }
 
-describe.runIf(CAN_LIMIT && HAS_FFI)('under a memory limit', () => {
+describe.runIf(CAN_LIMIT)('under a memory limit', () => {
   it.each(CASES)('the kernel queues little for a paused watcher over $name', async (transport) => {
     const member = await limitedMember(512, etcd());
     const urls = `${member.url},https://${member.endpoint}`;

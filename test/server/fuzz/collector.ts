@@ -3,7 +3,7 @@
  * respond, or closes the connection. None of that may affect the member.
  */
 
-import { createServer } from 'node:http2';
+import { createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 
 export interface Collector {
@@ -25,7 +25,7 @@ export async function startCollector(): Promise<Collector> {
     session.on('error', () => undefined);
     session.on('close', () => sessions.delete(session));
   });
-  server.on('stream', (stream) => {
+  server.on('stream', (stream: ServerHttp2Stream) => {
     const turn = exports++;
     const odd = turn % ODD_EVERY === 0 ? ODD[(turn / ODD_EVERY) % ODD.length] : null;
     stream.on('error', () => undefined);

@@ -26,7 +26,6 @@ const STEP_BYTES = 400;
 /** For what no budget counts: scratch buffers, partly used slabs, the key index and the WAL. */
 const FIXED_BYTES = 1024 * 1024;
 
-/** With an intermediate CA, Node 20 takes the path that records each handshake. */
 const authority = new Authority();
 const team = new Authority('team', { issuer: authority });
 const leaf = team.issue();

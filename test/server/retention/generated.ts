@@ -5,7 +5,7 @@ export const SEED = Number(process.env['SEED'] ?? 1);
 /** Buffers may take this many times what the budgets count. */
 export const FACTOR = 2;
 
-/** Mostly short, and otherwise around the sizes up to which Node 20 and 26 pool their buffers. */
+/** Mostly short, and otherwise around 4 KiB, or the 32 KiB up to which Node pools buffers. */
 export function valueSize(random: Random, step: number): number {
   if (step % 10 !== 0) return 1 + random.below(300);
   const limit = step % 50 === 0 ? 32 * 1024 : 4 * 1024;

@@ -23,7 +23,7 @@ atScale('more keys than memory', { heapMiB: 90 }, async ({ api, cluster, member,
   await cluster.restart(member);
   expect(await count()).toBe(keys);
 
-  for (let left = keys; left > 0; ) {
+  for (let left = keys; left > 0;) {
     const page = await api.must('KV/Range', { ...ALL, limit: 10_000, keys_only: true });
     const { key } = (page['kvs'] as { key: Buffer }[]).at(-1) ?? ALL;
     const range = { ...ALL, range_end: Buffer.concat([key, Buffer.alloc(1)]) };

@@ -26,7 +26,6 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { build } from 'rolldown';
 import { describe, expect, it, type TestContext } from 'vitest';
 import { Api } from '../../cluster/support/api.ts';
 import { type Cluster, withCluster } from '../../cluster/support/cluster.ts';
@@ -47,14 +46,7 @@ const CASE_MS_MAX = 240_000;
 const ETCD_MS_MAX = 60_000;
 const CALL_MS_MAX = 120_000;
 const TURNS = new URL('../../support/turns.mjs', import.meta.url);
-const LOADS = join(import.meta.dirname, '../../../node_modules/.cache/scale-loads.mjs');
-
-// Node 20 cannot run TypeScript.
-await build({
-  input: join(import.meta.dirname, 'loads.ts'),
-  platform: 'node',
-  output: { file: LOADS, codeSplitting: false },
-});
+const LOADS = join(import.meta.dirname, 'loads.ts');
 
 export interface ScaleOptions {
   /** Default: 1. */

@@ -90,7 +90,7 @@ export const clientSettings = {
   'listen-metrics-urls': listensFor('/health'),
   'listen-peer-urls': listensFor('/members'),
   'socket-reuse-address': noEffect('Node always sets SO_REUSEADDR on a TCP listener on Unix.'),
-  'socket-reuse-port': noEffect('Node 20 cannot set SO_REUSEPORT.'),
+  'socket-reuse-port': noEffect('Two members on one port would split its clients.'),
 
   'max-concurrent-streams': effect(
     onMember(async (etcd) => {

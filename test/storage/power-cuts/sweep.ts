@@ -74,7 +74,7 @@ export async function sweep(operation: Operation): Promise<void> {
   const first = 1 + (offset % stride);
   expect(await strikes(operation.from, first), `cut ${first} of ${length}`).toBe(true);
   // The number of calls varies a little between attempts.
-  for (let at = first + stride; at <= length && (await strikes(operation.from, at)); ) at += stride;
+  for (let at = first + stride; at <= length && (await strikes(operation.from, at));) at += stride;
   console.log(`${cuts} cuts within ${length} calls`);
 }
 

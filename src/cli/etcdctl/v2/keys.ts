@@ -156,7 +156,7 @@ async function remove(call: Call, fields: Fields): Promise<void> {
 async function watch(call: Call): Promise<void> {
   const client = await Client.open(call);
   process.once('SIGINT', () => process.exit(0));
-  for (let after = Number(call.flag('after-index')); ; ) {
+  for (let after = Number(call.flag('after-index')); ;) {
     const waitIndex = after > 0 ? String(after + 1) : '';
     const response = await send(client, call, 'GET', {
       wait: 'true',

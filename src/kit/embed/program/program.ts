@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process';
 import { ValueError } from '../../../base/value-error.ts';
 import { flagNames, settingName, specOf } from '../../../config/flags.ts';
 import type { GivenSettings } from '../../../config/options.ts';
-import { isProgramMissing } from '../../../platform/child.ts';
+import { isProgramMissing } from '../../../platform/missing-program.ts';
 
 export interface Program {
   readonly path: string;

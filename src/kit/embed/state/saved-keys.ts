@@ -93,7 +93,7 @@ export class SavedKeys {
    */
   async #markWrittenDirty(store: StoreView, revision: Revision): Promise<boolean> {
     if (this.#store.deref() !== store) return false;
-    for (let from = this.#revision + 1; from <= revision; ) {
+    for (let from = this.#revision + 1; from <= revision;) {
       await yieldToLoop();
       const history = await store.eventsBetween(from, revision);
       if (history instanceof EtcdError || store.compactRevision >= from) return false;

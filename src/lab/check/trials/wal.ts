@@ -48,7 +48,7 @@ async function advance(lab: Lab, bytes: number): Promise<string> {
   let end = '0/0';
   try {
     // The first WAL switch is not counted, because it only ends the current segment.
-    for (let written = 0, size = 0; written < bytes; ) {
+    for (let written = 0, size = 0; written < bytes;) {
       written += size;
       const [row] = await connection.query<{ lsn: string; size: number }>(step);
       end = row?.lsn ?? end;

@@ -124,7 +124,7 @@ export class Site extends SimulatedCluster {
 
   /** Repeats a request at the members in turn, as a script does. Returns whether it succeeded. */
   async insist(work: (running: Running) => unknown): Promise<boolean> {
-    for (const endMs = this.timeline.nowMs + PATIENCE_MS / 3; this.timeline.nowMs < endMs; ) {
+    for (const endMs = this.timeline.nowMs + PATIENCE_MS / 3; this.timeline.nowMs < endMs;) {
       for (const one of this.members) if ((await this.call(one, work)) !== null) return true;
       await this.until(1000);
     }
