@@ -54,7 +54,18 @@ const KEYS = [
   'probe',
   'few/1',
 ];
-const WORDS = ['root', 'user', 'role', '3.6.0', 'v3.7', 'http://127.0.0.1:1', '', '\u0000', 'ü'];
+/** Each character stands for a byte. The last word is ü in UTF-8. */
+const WORDS = [
+  'root',
+  'user',
+  'role',
+  '3.6.0',
+  'v3.7',
+  'http://127.0.0.1:1',
+  '',
+  '\u0000',
+  '\xc3\xbc',
+];
 const NUMBERS = [0n, 1n, 2n, 3n, 10n, 100n, 127n, 128n, 1000n, 1n << 31n, (1n << 32n) + 1n];
 const ODD_NUMBERS = [-1n, 1n << 53n, (1n << 63n) - 1n, -(1n << 63n), (1n << 64n) - 1n];
 
