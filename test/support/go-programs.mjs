@@ -10,6 +10,11 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 
 export const REFERENCE_VERSION = '3.7.5';
+/**
+ * The `toolchain` of the reference's go.mod, which built its release. etcd's responses depend on
+ * Go's standard library: built with Go 1.27, it has other error messages for JSON.
+ */
+const REFERENCE_TOOLCHAIN = 'go1.26.12';
 /** Debian 13's release, and the newest of 3.5 and 3.6. Debian 12's 3.4.23 comes from the PATH. */
 export const OLDER_VERSIONS = ['3.5.16', '3.5.37', '3.6.18'];
 export const BENCHMARK_VERSION = '3.7.1';
@@ -67,9 +72,14 @@ export function h2spec() {
  */
 export function goProgram(name, goPackage, version, modules = [goPackage].flat()) {
   return cached(name, async (path) => {
-    const env = { ...process.env, GOFLAGS: '-mod=mod -buildvcs=false', CGO_ENABLED: '0' };
+    const env = {
+      ...process.env,
+      GOTOOLCHAIN: REFERENCE_TOOLCHAIN,
+      GOFLAGS: '-mod=mod -buildvcs=false',
+      CGO_ENABLED: '0',
+    };
     const options = { cwd: dirname(path), env, timeout: 1_200_000, maxBuffer: 1 << 24 };
-    await writeFile(join(options.cwd, 'go.mod'), 'module reference\n\ngo 1.25\n');
+    await writeFile(join(options.cwd, 'go.mod'), 'module reference\n\ngo 1.26\n');
     const wanted = modules.map((each) => `${each}@v${version}`);
     await run('go', ['get', ...wanted], options);
     await run('go', ['build', '-o', path, goPackage].flat(), options);
