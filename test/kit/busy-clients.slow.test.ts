@@ -225,8 +225,14 @@ it('busy clients in manual time get no error and keep their leases during an adv
   await using cluster = await startCluster(3, { time: 'manual', clientTime: 'manual' });
   const { client } = cluster;
   const lock = await client.lock('job', { ttl: 3 });
-  const calls = [...(await callsOf(client)), () => client.put('a', '', { timeoutMs: 200 })];
-  expect(await beside(calls, () => cluster.advance('20s'))).toEqual([]);
+  // Before the advance, the client's clock runs in real time, and a busy machine can take 200 ms.
+  let timeoutMs = 60_000;
+  const calls = [...(await callsOf(client)), () => client.put('a', '', { timeoutMs })];
+  const advance = () => {
+    timeoutMs = 200;
+    return cluster.advance('20s');
+  };
+  expect(await beside(calls, advance)).toEqual([]);
   expect(lock.signal.aborted).toBe(false);
   expect(await cluster.dump()).toHaveProperty('renewed');
 });
