@@ -53,7 +53,7 @@ export class HostsFile {
   /** The words, without comments, of each line that may contain `word`. */
   *#linesWith(word: string): Generator<string[]> {
     if (!/^\S+$/.test(word)) return;
-    const literal = word.replace(/\W/g, '\\$&');
+    const literal = RegExp.escape(word);
     for (const match of this.#text.matchAll(new RegExp(`(?<!\\S)${literal}(?![\\w-]).*`, 'gi'))) {
       const start = this.#text.lastIndexOf('\n', match.index) + 1;
       const line = this.#text.slice(start, match.index + match[0].length);
