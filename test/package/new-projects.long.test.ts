@@ -44,10 +44,10 @@ describe('a Python project', () => {
     await expect(wrong).rejects.toMatchObject(failure('stdout', '1 failed'));
   });
 
-  it('can install and use the plugin without upgrading from pytest 6', async () => {
-    const script = `python3 -m venv .old; .old/bin/pip install -q pytest==6.2.5
+  it('can install and use the plugin without upgrading from pytest 7', async () => {
+    const script = `python3 -m venv .old; .old/bin/pip install -q pytest==7.3.2
       .old/bin/pip install -q /path/to/*.whl; .old/bin/pytest`;
-    expect(await shell(script, project)).toMatch(/pytest-6\.2\.5.*1 passed/s);
+    expect(await shell(script, project)).toMatch(/pytest-7\.3\.2.*1 passed/s);
     const suite = `-p pytester -p no:cacheprovider '${resolve('fixtures/python/tests')}'`;
     const server = `ETCD_NODE_CMD="'$PWD/.old/bin/etcd-node'"`;
     expect(await shell(`${server} .old/bin/python -B -m pytest ${suite}`, project)).toMatch(
@@ -64,13 +64,13 @@ describe('a Python project', () => {
     await expect(active('etcd-node run -- sh -c "exit 7"')).rejects.toMatchObject({ code: 7 });
   });
 
-  it('reports a missing or old Node, and passes after installing the [node] extra', async () => {
+  it('reports a missing or old Node, and passes once a supported one is on the PATH', async () => {
     const missing = 'none is on the PATH. Install it from';
     await expect(withoutNode('etcdctl version')).rejects.toMatchObject(failure('stderr', missing));
     await expect(withoutNode('pytest')).rejects.toMatchObject(failure('stdout', missing));
     await writeFile(join(project, '.venv/bin/node'), '#!/bin/sh\necho v18.20.4', { mode: 0o755 });
     await expect(withoutNode('etcdutl')).rejects.toMatchObject(failure('stderr', 'is v18.20.4'));
-    await withoutNode('pip install "$(echo /path/to/*.whl)[node]"');
+    await shell(`ln -sf '${process.execPath}' .venv/bin/node`, project);
     expect(await withoutNode('pytest')).toContain('1 passed');
   });
 });
