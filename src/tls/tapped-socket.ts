@@ -1,6 +1,6 @@
 /**
- * A TLS socket whose encrypted input can be observed. Given a `net.Socket`, Node reads from it in
- * native code; given any other stream, the bytes pass through JavaScript.
+ * A TLS socket whose encrypted bytes pass through JavaScript. Given a `net.Socket` itself, Node
+ * would read from it in native code.
  */
 
 import type { Socket } from 'node:net';
@@ -32,10 +32,7 @@ for (const name of ['ref', 'unref', 'setNoDelay', 'setKeepAlive'] as const) {
   };
 }
 
-/**
- * Returns a TLS socket over `raw`, created by `secure`. A JavaScript stream sits between the two,
- * so that `raw` still emits the encrypted input as `data` events.
- */
+/** Returns a TLS socket over `raw`, created by `secure`, with a JavaScript stream between them. */
 export function tapped(raw: Socket, secure: (transport: Duplex) => TLSSocket): TLSSocket {
   const transport = new Duplex({
     // Destroying the transport would discard data that is decrypted but not yet delivered.
