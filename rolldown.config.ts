@@ -106,9 +106,9 @@ function libraryForBundlers(): RolldownOptions {
   const define = { 'import.meta.url': '(import.meta.url ?? fileUrlOf(__filename).href)' };
   const fileUrlOf: [string, string] = ['node:url', 'pathToFileURL'];
   // A bundler skips the whole core chunk if the application imports nothing from it. So
-  // the client's chunk includes the modules that the client imports lazily.
+  // the client's chunk includes the modules that the client imports lazily, and the check of Node.
   const groups = [
-    { name: 'client', test: /src[\\/](client[\\/]|tls[\\/]dial\.ts)/ },
+    { name: 'client', test: /src[\\/](client[\\/]|tls[\\/]dial\.ts|base[\\/]supported-node\.ts)/ },
     coreGroup(options),
   ];
   return {

@@ -121,9 +121,10 @@ it(
 async function passedIn(words: readonly string[], kind: string): Promise<readonly string[]> {
   const { VITEST: _, ...env } = process.env;
   const options = { cwd: project(kind), env, timeout: RUN_MS_MAX };
-  const { stdout, stderr } = await run(process.execPath, words, options).catch((error) => error);
+  const args = [...words, '--outputFile=results.json'];
+  const { stderr } = await run(process.execPath, args, options).catch((error) => error);
   expect(stderr).not.toMatch(/did not exit|open handle/);
-  const { testResults } = JSON.parse(stdout);
+  const { testResults } = JSON.parse(await readFile(project(kind, 'results.json'), 'utf8'));
   return testResults[0].assertionResults.map(
     ({ title, status, failureMessages }: Record<string, string>) =>
       status === 'passed' ? title : `${title}: ${failureMessages}`,
