@@ -67,7 +67,7 @@ beforeAll(async () => {
   await chmod(directory, 0o755);
   await buildPackages(directory, 'archive', 'sbom');
   await run(['tar', 'xzf', archive], directory);
-  for (const name of ['bin', 'data', 'dev', 'proc', 'tmp']) {
+  for (const name of ['bin', 'data', 'dev', 'etc', 'proc', 'tmp']) {
     await mkdir(join(root, name), { recursive: true });
   }
   const listed =
@@ -78,6 +78,8 @@ beforeAll(async () => {
     await mkdir(join(root, dirname(path)), { recursive: true });
     await copyFile(path, join(root, path));
   }
+  // The loader needs this to find libraries outside its default directories.
+  await copyFile('/etc/ld.so.cache', join(root, 'etc/ld.so.cache'));
   for (const name of ['etcd', 'etcdctl', 'etcdutl']) {
     await copyFile(join(unpacked, name), join(root, 'bin', name));
   }

@@ -28,6 +28,8 @@ files=$(dpkg -L bash coreutils dash grep hostname perl-base sed util-linux |
 libraries=$({ ldd "$2" $files 2>/dev/null || true; } | grep -oP '/\S+(?= \(0x)' | sort -u)
 # The last two are for native modules.
 cp --parents --dereference --force $files $libraries /lib/*/lib{rt,util}.so.1 .
+# The loader needs this to find libraries outside its default directories.
+cp /etc/ld.so.cache etc
 cp "$2" usr/local/bin/node
 cp -r "$npm" usr/local/lib/node_modules/npm
 ln -s ../lib/node_modules/npm/bin/npm-cli.js usr/local/bin/npm
