@@ -4,7 +4,8 @@
 . .ci/subjects.sh
 
 PATRONI_VERSION=4.1.6
-CURRENT_PATRONI=$CACHE/etcd-node-patroni-$PATRONI_VERSION/bin
+PYTHON_VERSION=3.15
+CURRENT_PATRONI=$CACHE/etcd-node-patroni-$PATRONI_VERSION-python-$PYTHON_VERSION/bin
 KUBERNETES_VERSION=1.34.3
 KUBERNETES=$CACHE/etcd-node-kubernetes-$KUBERNETES_VERSION
 ACTIONLINT_VERSION=1.7.12
@@ -19,8 +20,12 @@ LONG_PACKAGES=(
 )
 
 # From 3.13 on, Python verifies certificates strictly. Debian's Python and Patroni are older.
+# The user postgres must be able to run this Python, which rules out one in the home of root.
 install_current_patroni() {
-  python3 -m venv "${CURRENT_PATRONI%/*}"
+  local python=$CACHE/etcd-node-python-$PYTHON_VERSION
+  [ -x "$python/bin/python" ] ||
+    download micromamba create -qy -p "$python" -c conda-forge "python=$PYTHON_VERSION"
+  "$python/bin/python" -m venv "${CURRENT_PATRONI%/*}"
   download "$CURRENT_PATRONI/pip" install -q "patroni[etcd3,psycopg2-binary]==$PATRONI_VERSION"
   "$CURRENT_PATRONI/python" -c 'import ssl, urllib3
 assert urllib3.util.create_urllib3_context().verify_flags & ssl.VERIFY_X509_STRICT'
