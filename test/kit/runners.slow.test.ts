@@ -2,7 +2,8 @@
 
 /** @module-tag ci-long */
 import { execFile } from 'node:child_process';
-import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
@@ -15,7 +16,13 @@ let modules = '';
 let project = '';
 
 beforeAll(async () => {
-  modules = await installed(JEST, 'jest-environment-jsdom@30.5.2', 'happy-dom@21.0.4', VITEST);
+  modules = await installed(
+    JEST,
+    'jest-environment-jsdom@30.5.2',
+    'happy-dom@21.0.4',
+    VITEST,
+    'vite@8',
+  );
 }, 300_000);
 
 beforeEach(async () => {
@@ -72,15 +79,16 @@ const built = (file: string): string => JSON.stringify(resolve('dist', file));
 /** The status of each test by name, or its failure. The runner must exit by itself. */
 async function results(runner: string, ...flags: string[]): Promise<Record<string, string>> {
   const options = { cwd: project, timeout: 200_000 };
-  const { stdout } = await run(
+  const report = join(project, 'results.json');
+  await rm(report, { force: true });
+  await run(
     process.execPath,
-    [join(modules, runner), TIMEOUT, ...flags],
+    [join(modules, runner), TIMEOUT, '--outputFile=results.json', ...flags],
     options,
   ).catch((error) => {
-    if (error.code === 1 && error.stdout !== '') return error;
-    throw error;
+    if (error.code !== 1 || !existsSync(report)) throw error;
   });
-  const [{ assertionResults, message }] = JSON.parse(stdout).testResults;
+  const [{ assertionResults, message }] = JSON.parse(await readFile(report, 'utf8')).testResults;
   expect(assertionResults, message).not.toEqual([]);
   const tests: { title: string; status: string; failureMessages: string[] }[] = assertionResults;
   return Object.fromEntries(
