@@ -15,8 +15,8 @@ PATH=$PATH:$KUBERNETES/bin:$ACTIONLINT/bin
 LONG_PACKAGES=(
   debootstrap lintian systemd-container e2fsprogs mount xfsprogs
   catatonit default-jre-headless easy-rsa golang-cfssl golang-etcd-server-dev golang-go
-  haproxy libstdc++6-arm64-cross ntfs-3g podman python3-pip qemu-user runc
-  user-mode-linux wine wine64 wrk
+  haproxy libatomic1-arm64-cross libstdc++6-arm64-cross ntfs-3g podman python3-pip qemu-user runc
+  user-mode-linux wrk
 )
 
 # From 3.13 on, Python verifies certificates strictly. Debian's Python and Patroni are older.
