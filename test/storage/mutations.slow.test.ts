@@ -11,7 +11,9 @@ it.each(Object.entries(MUTATIONS))(
   'a test catches the planted bug that %s',
   async (_, mutation) => {
     const args = [join(import.meta.dirname, 'run-mutation.mjs'), JSON.stringify(mutation)];
-    const options = { cwd: join(import.meta.dirname, '../..'), timeout: 240_000 };
+    // Vitest's cache would serve the modules of an earlier run, which had another patch.
+    const env = { ...process.env, VITEST_FS_MODULE_CACHE: 'false' };
+    const options = { cwd: join(import.meta.dirname, '../..'), env, timeout: 240_000 };
     const { stdout } = await promisify(execFile)(process.execPath, args, options);
     expect(JSON.parse(stdout)).toEqual({
       isPlanted: true,
