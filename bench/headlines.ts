@@ -2,7 +2,7 @@
 
 import { type Result, type Results, valuesOf } from './results.ts';
 import { grouped } from './row.ts';
-import { median } from './statistics.ts';
+import { isInconclusive, median, ratioOf } from './statistics.ts';
 
 const REQUEST_TIMEOUT_MS = 7000;
 /** Medians within this factor of each other are about equal. */
@@ -54,17 +54,20 @@ function tableOf(heads: readonly string[], lines: readonly Line[]): string {
   return rows.join('\n') + (isMixed ? '' : `\n\nThe figures are from commit ${commits[0]}.`);
 }
 
+/** It is better if the values of `first` are the higher ones. */
+function verdictOf(first: readonly number[], second: readonly number[]): string {
+  const gain = median(first) / median(second);
+  if (Math.max(gain, 1 / gain) <= EQUAL_RATIO_MAX) return 'about equal';
+  if (isInconclusive(ratioOf(first, second))) return 'inconclusive';
+  return gain > 1 ? 'better' : 'worse';
+}
+
 export function comparisonTable(results: Results): string {
   const lines = COMPARED.map(([label, row, figure, shown]) => {
     const result = resultOf(results, row);
-    const of = (side: number): number => median(valuesOf(result, side, figure));
-    const gain = figure.endsWith('.rate') ? of(0) / of(1) : of(1) / of(0);
-    const isEqual = Math.max(gain, 1 / gain) <= EQUAL_RATIO_MAX;
-    const verdict = gain > 1 ? 'better' : 'worse';
-    return {
-      result,
-      cells: [label, shown(of(0)), shown(of(1)), isEqual ? 'about equal' : verdict],
-    };
+    const [ours, theirs] = [valuesOf(result, 0, figure), valuesOf(result, 1, figure)];
+    const verdict = figure.endsWith('.rate') ? verdictOf(ours, theirs) : verdictOf(theirs, ours);
+    return { result, cells: [label, shown(median(ours)), shown(median(theirs)), verdict] };
   });
   const etcd = resultOf(results, 'start').conditions.sides[1] ?? '';
   return tableOf(['', 'etcd-node', etcd, 'Result'], lines);

@@ -78,6 +78,20 @@ it("the README's table names a single commit below it, and several in a column",
 });
 
 it.each([
+  ['better', [120, 130, 110]],
+  ['worse', [80, 70, 90]],
+  ['about equal', [102, 104, 101]],
+  ['inconclusive', [120, 130, 90]],
+  ['inconclusive', [80, 70, 110]],
+])("the README's table says %s for the rates %j, where etcd has 100", (verdict, rates) => {
+  const results = saved('node26.json');
+  const sideOf = (rate: number) => ({ 'cold.rate': rate, 'warm.rate': rate });
+  const rounds = rates.map((rate) => [sideOf(rate), sideOf(100)]);
+  Object.assign(results['three-put-1'] ?? {}, { rounds });
+  expect(comparisonTable(results)).toContain(`| 100 | ${verdict} |`);
+});
+
+it.each([
   ['aged-hot', 'node26.json'],
   ['aged-hot', 'aged-large.json'],
   ['far-catch-up', 'node26.json'],

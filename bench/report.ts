@@ -4,7 +4,7 @@ import { FAULT_COLUMNS, faultCells } from './faults/verdict.ts';
 import { type Result, type Results, valuesOf } from './results.ts';
 import { GROUPS, type Group, grouped, type Line, type Row } from './row.ts';
 import { ROWS } from './rows.ts';
-import { median, percentile, ratioOf } from './statistics.ts';
+import { isInconclusive, median, percentile, ratioOf } from './statistics.ts';
 
 /** Of peak RSS less a bare Node process, in every load. */
 const MEMORY_GOAL = 1.5;
@@ -44,7 +44,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
   let text = round(ratio.median);
   if (ours.length > 1) {
     text += ` (${round(ratio.min)}–${round(ratio.max)})`;
-    if (ratio.min <= 1 && ratio.max >= 1) text = `${text}, inconclusive`;
+    if (isInconclusive(ratio)) text = `${text}, inconclusive`;
   }
   if (!result.conditions.sides[other]?.startsWith('etcd ')) return [medians, text];
   return [medians, judged(text, ratio.median, goal, isRate) + named(goal)];

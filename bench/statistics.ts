@@ -23,3 +23,8 @@ export function ratioOf(ours: readonly number[], other: readonly number[]): Spre
   const ratios = ours.map((value, round) => value / (other[round] ?? Number.NaN));
   return { median: median(ratios), min: Math.min(...ratios), max: Math.max(...ratios) };
 }
+
+/** Neither side won every round. */
+export function isInconclusive(ratio: Spread): boolean {
+  return ratio.min <= 1 && ratio.max >= 1;
+}
