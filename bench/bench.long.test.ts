@@ -12,7 +12,7 @@ import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { afterAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { buildDebVariant, packagesOf } from '../test/package/package-files.ts';
 import { PREVIOUS_RELEASE } from '../test/support/releases.mjs';
 import { Barrier } from './barrier.ts';
@@ -25,6 +25,7 @@ import { parseOptions } from './options.ts';
 import { resultsPage } from './publish.ts';
 import { goalsOf, report } from './report.ts';
 import { type Result, readResults, syncMs } from './results.ts';
+import { compileEnvtest, GO_MS_MAX } from './rewind.ts';
 import { GROUPS } from './row.ts';
 import { rowsNamed } from './rows.ts';
 
@@ -47,6 +48,9 @@ function resultOf(figure: string, rounds: number[][], other = 'etcd 3.7.5'): Res
 }
 
 describe('a benchmark run', () => {
+  // On a new machine, this can take as long as all the rows of its group together.
+  beforeAll(compileEnvtest, GO_MS_MAX);
+
   // The faults have tests of their own.
   it.each(GROUPS.filter((group) => group !== 'faults'))(
     'measures the group %s, and publishes its rows',

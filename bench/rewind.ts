@@ -2,6 +2,7 @@
 
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { devNull } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -11,7 +12,15 @@ import { grouped, type Row, scaled } from './row.ts';
 
 const EXAMPLE = join(import.meta.dirname, '../examples/envtest');
 /** The first run compiles controller-runtime. */
-const GO_MS_MAX = 900_000;
+export const GO_MS_MAX = 900_000;
+const GO_TEST = ['test', '-vet=off'];
+const GO_ENV = { ...process.env, CGO_ENABLED: '0' };
+
+/** Fills Go's caches with the modules and packages of the row `rewind-envtest`. */
+export async function compileEnvtest(): Promise<void> {
+  const options = { cwd: EXAMPLE, env: GO_ENV, timeout: GO_MS_MAX };
+  await promisify(execFile)('go', [...GO_TEST, '-c', '-o', devNull], options);
+}
 
 const BY_SIZE: Row = {
   name: 'rewind',
@@ -44,13 +53,12 @@ const UNDER_ENVTEST: Row = {
   async measure({ side: { build }, scale }) {
     if (build === null) throw new Error('etcd has no test kit');
     const env = {
-      ...process.env,
-      CGO_ENABLED: '0',
+      ...GO_ENV,
       KUBEBUILDER_ASSETS: directoryOf('kube-apiserver'),
       TEST_ASSET_ETCD: await referenceProgram('etcd'),
     };
     const meanMs = async (name: string, count: number): Promise<number> => {
-      const test = ['go', 'test', '-vet=off', '-run=^$', `-bench=${name}`, `-benchtime=${count}x`];
+      const test = ['go', ...GO_TEST, '-run=^$', `-bench=${name}`, `-benchtime=${count}x`];
       const args = [join(build.dist, 'etcd.js'), 'run', '--control', '--', ...test];
       const options = { cwd: EXAMPLE, env, timeout: GO_MS_MAX };
       const { stdout } = await promisify(execFile)(build.node, args, options).catch((error) => {
