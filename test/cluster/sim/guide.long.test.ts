@@ -1,11 +1,9 @@
-/** The corrected programs of docs/testing/simulation.md pass many seeds; SEEDS=2000 is the full run. */
+/** The corrected programs of docs/testing/simulation.md pass their own seeds; SEEDS=2000 runs more. */
 
 import { expect, it } from 'vitest';
 import { simulate } from '../../../src/kit/simulation/simulate.ts';
 import { missingOutput } from '../../support/page.ts';
 import { BUGS, optionsOf } from './guide.ts';
-
-const SEEDS = Number(process.env['SEEDS'] ?? 100);
 
 it('the simulator shrinks each example failure to the fault schedule printed in the guide', async () => {
   expect.hasAssertions();
@@ -19,7 +17,9 @@ it.each(BUGS)(
   '$title: the fixed example passes every seed',
   { timeout: 3_600_000 },
   async ({ fixed }) => {
-    const { faults } = await simulate({ ...optionsOf(fixed), seeds: SEEDS });
-    expect(Math.min(...Object.values(faults))).toBeGreaterThan(SEEDS / 10);
+    const options = optionsOf(fixed);
+    const seeds = Number(process.env['SEEDS'] ?? options.seeds);
+    const { faults } = await simulate({ ...options, seeds });
+    expect(Math.min(...Object.values(faults))).toBeGreaterThan(seeds / 10);
   },
 );
