@@ -200,6 +200,8 @@ export class ReadBarriers {
   #forgetUpTo(request: number): void {
     if (this.#unconfirmed !== null && this.#unconfirmed.request <= request) {
       this.#unconfirmed = null;
+      // While the disk stalls, reads can time out unsent. Later ones must not share that result.
+      this.#joining = null;
     }
     for (const [id, number] of this.#requests) {
       if (number > request && this.#unconfirmed !== null) return;
