@@ -13,7 +13,6 @@ import { createLog, type LogOptions } from './log/lines.ts';
 import type { Log } from './log/log.ts';
 import { LogOutputError } from './log/outputs.ts';
 import { STDERR, standardQueue } from './log/streams.ts';
-import { watchForcedSetting } from './member/forced-setting.ts';
 import { type Member, startMember } from './member/member.ts';
 import { announceStart, OWNER_HINT } from './member/start-up.ts';
 import { MEMBER_REMOVED } from './peer/headers.ts';
@@ -68,8 +67,7 @@ async function main(): Promise<void> {
   prepareForSignals();
   const launched = takeLaunched(process.env, process.pid);
   const host = { program: launched.program, defaultHost: defaultHost() };
-  const parse = () => parseCommandLine(args, process.env, loadConfigText, host);
-  const parsed = parse();
+  const parsed = parseCommandLine(args, process.env, loadConfigText, host);
   if (parsed.kind === 'print') {
     stdio.err(parsed.stderr);
     await flushStdio();
@@ -92,13 +90,6 @@ async function main(): Promise<void> {
   const log = openLogs(settings, [VERSION_NOTE, ...notes], useTerminalFormat).configured;
   try {
     await run(config, launched, log);
-    if (config.forceNewCluster) {
-      const reread = (): Settings | null => {
-        const now = parse();
-        return now.kind === 'run' ? now.config : null;
-      };
-      watchForcedSetting(config, reread, log);
-    }
   } catch (error) {
     if (error instanceof AssertionError) throw error;
     // A member can learn of its removal while it rebuilds its backend, and then exits with 0. With

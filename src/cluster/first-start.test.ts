@@ -25,6 +25,9 @@ const member = (id: MemberId, host: number | string, more: Partial<Member> = {})
   ...more,
 });
 
+const running = (id: MemberId, host: number, name: string): Member =>
+  member(id, host, { name, clientUrls: [`http://10.0.0.${host}:2379`] });
+
 /** Responses by URL. A URL without an entry does not respond. */
 let members: Map<string, PeerMembers>;
 let versions: Map<string, PeerVersions>;
@@ -104,11 +107,29 @@ describe('bootstrapping a new cluster', () => {
   });
 
   it('fails if a listed peer runs a cluster without this member, but not if that never served', async () => {
-    members.set(url(2), { clusterId: CLUSTER, members: [member(ID2, 2), member(ID3, 3)] });
+    const waiting = member(ID2, 2, { name: 'm2' });
+    members.set(url(2), { clusterId: CLUSTER, members: [waiting, member(ID3, 3)] });
     await expect(start({})).resolves.toMatchObject({ kind: 'new' });
-    const other = member(ID2, 2, { clientUrls: ['http://10.0.0.2:2379'] });
-    members.set(url(2), { clusterId: CLUSTER, members: [other] });
-    await expect(start({})).rejects.toThrow(/runs a cluster without this member.*member add/);
+    members.set(url(2), { clusterId: CLUSTER, members: [running(ID2, 2, 'm2')] });
+    await expect(start({})).rejects.toThrow(
+      /runs a cluster without this member.*member add.*correct --initial-cluster/,
+    );
+  });
+
+  it.each([
+    ['another name', [running(ID2, 2, 'scratch')]],
+    ['the name of another entry', [running(ID2, 2, 'm3')]],
+    ['another name, beside a member with that name', [running(ID2, 2, 'a'), running(ID3, 9, 'm2')]],
+  ])('succeeds if a listed host runs an etcd with %s', async (_, list) => {
+    members.set(url(2), { clusterId: CLUSTER, members: list });
+    await expect(start({})).resolves.toMatchObject({ kind: 'new' });
+  });
+
+  it('an unrelated etcd that responds first does not hide a peer that knows this member', async () => {
+    members.set(url(2), { clusterId: CLUSTER, members: [running(ID2, 2, 'scratch')] });
+    const renamed = [running(ID1, 1, 'm1'), running(ID3, 3, 'renamed')];
+    members.set(url(3), { clusterId: CLUSTER, members: renamed });
+    expect(await problemOf({})).toBe('member 3ebc01aec68d6d70 has already been bootstrapped');
   });
 
   it('fails if the member has already been bootstrapped', async () => {

@@ -39,7 +39,7 @@ import {
   type NewCluster,
   type Start,
 } from '../replica/bootstrap/bootstrap.ts';
-import { type ListedCluster, verdictOn } from '../replica/data-loss/policy.ts';
+import { hasListedName, type ListedCluster, verdictOn } from '../replica/data-loss/policy.ts';
 import { isQuorum } from './quorum.ts';
 
 interface JoinDeps {
@@ -93,7 +93,7 @@ async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const initialMembers = bootstrapMembers(bootstrap);
   const self = localMember(initialMembers, config);
   if (deps.bootstrapsTogether !== true) {
-    const list = await firstList(deps, otherUrls(initialMembers, self));
+    const list = await firstList(deps, otherUrls(initialMembers, self), self.id);
     const verdict = verdictOn.listBeforeBootstrap(config, list, self.id);
     if (verdict.action === 'stop') throw verdict.error;
   }
@@ -164,14 +164,19 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
 }
 
 /**
- * Asks all `urls` at once, and returns the first non-empty member list that arrives. Returns an
- * empty list if no peer has one.
+ * Asks all `urls` at once, and returns the first member list that arrives, other than that of an
+ * unrelated etcd. Returns an empty list if no peer has one.
  */
-function firstList({ peers }: JoinDeps, urls: readonly string[]): Promise<ListedCluster> {
+function firstList(
+  { config, peers }: JoinDeps,
+  urls: readonly string[],
+  self: MemberId,
+): Promise<ListedCluster> {
   const requests = urls.map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
-    if (members.length === 0) throw new Error('no members');
-    return { url, members };
+    const list = { url, members };
+    if (members.some(({ id }) => id === self) || hasListedName(config, list)) return list;
+    throw new Error('it has no members, or unrelated ones');
   });
   return Promise.any(requests).catch(() => ({ url: '', members: [] }));
 }

@@ -108,14 +108,20 @@ export function initialClusterUrls(text: string): ReadonlyMap<string, readonly s
   return members;
 }
 
+interface ListedPeer {
+  readonly name: string;
+  readonly url: string;
+}
+
 /**
- * The peer URLs that `--initial-cluster` gives other members. They are not validated, because an
- * invalid one does not prevent a restart. A list without a second name has none.
+ * The names and peer URLs that `--initial-cluster` gives other members. They are not validated,
+ * because an invalid one does not prevent a restart. A list without a second name has none.
  */
-export function listedPeerUrls({ initialCluster, name }: Settings): readonly string[] {
+export function listedPeers({ initialCluster, name }: Settings): readonly ListedPeer[] {
   const entries = [...initialCluster.matchAll(/([^,=]+)=([^,]*)/g)];
   if (new Set(entries.map(([, listed]) => listed)).size < 2) return [];
-  return entries.flatMap(([, listed, url = '']) => (listed === name ? [] : url.trim()));
+  const all = entries.map(([, listed = '', url = '']) => ({ name: listed, url: url.trim() }));
+  return all.filter((peer) => peer.name !== name);
 }
 
 /** Formats members as sorted `name=url` pairs, as etcd does. */

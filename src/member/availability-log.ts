@@ -22,9 +22,10 @@ const NO_LEADER_ADVICE =
   'latest data with --force-new-cluster, and add the others again with empty data directories';
 
 const FORCE_LEFT_ON_ADVICE =
-  'members have joined since --force-new-cluster was used, so take the setting out, and start those ' +
-  'that are down. Only if half of the voters or more are gone for good, recover once more: stop ' +
-  'all members, delete member/forced in this data directory, and start this member with the setting';
+  'members have joined since --force-new-cluster was used, so restart this member without the ' +
+  'setting, and start those that are down. Only if half of the voters or more are gone for good, ' +
+  'recover once more: stop all members, delete member/forced in this data directory, and start ' +
+  'this member with the setting';
 
 const CERTIFICATE_ADVICE =
   'a peer is running, but a certificate is rejected. Renew or replace the peer certificates of ' +

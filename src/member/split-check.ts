@@ -11,7 +11,7 @@ import type { Boundary } from '../base/boundary.ts';
 import { type Clock, pause } from '../base/ports.ts';
 import { orAborted } from '../base/signals.ts';
 import type { Settings } from '../config/flags.ts';
-import { listedPeerUrls } from '../config/start.ts';
+import { listedPeers } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerRequests } from '../peer/client.ts';
 import {
@@ -43,7 +43,7 @@ export async function checkForSplit(deps: SplitCheckDeps): Promise<void> {
   const verdict = await verdictNow(deps);
   if (verdict !== null) return replica.walGuard.stop(verdict);
   void boundary.run('split check', () => keepChecking(deps));
-  if (listedPeerUrls(config).length === 0) return;
+  if (listedPeers(config).length === 0) return;
   log.warn('this member is a cluster of its own, although --initial-cluster lists others', {
     'initial-cluster': config.initialCluster,
     advice:
@@ -80,11 +80,11 @@ async function verdictNow(deps: SplitCheckDeps): Promise<StopVerdict | null> {
 }
 
 async function listedClusters({ config, peers, joiner }: SplitCheckDeps) {
-  const listAt = (url: string): Promise<readonly ListedCluster[]> =>
+  const listAt = ({ url }: { url: string }): Promise<readonly ListedCluster[]> =>
     peers.members(url, TIMEOUT_MS).then(
       ({ members }) => [{ url, members }],
       () => [],
     );
-  const lists = [...listedPeerUrls(config).map(listAt), joiner?.listedClusters(TIMEOUT_MS) ?? []];
+  const lists = [...listedPeers(config).map(listAt), joiner?.listedClusters(TIMEOUT_MS) ?? []];
   return (await Promise.all(lists)).flat();
 }

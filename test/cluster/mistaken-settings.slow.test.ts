@@ -1,11 +1,10 @@
 // Member processes whose settings could split their cluster or lose writes. Expects a fresh build.
-import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { freeAddresses, initialClusterOf, memberFlags } from '../support/member-flags.ts';
+import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
 import { mustPost } from '../support/post.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
-import { Program } from '../support/program.ts';
-import { type Server, THIS_BUILD } from '../support/server.ts';
+import type { Server } from '../support/server.ts';
 
 const SPLIT = 'this member is a cluster of its own, and';
 const alone = (member: Server) => [`--initial-cluster=${initialClusterOf([member])}`];
@@ -81,12 +80,29 @@ describe('of two members that first ran alone', () => {
     await expectSplit(first);
   });
 
+  it('one that has stopped for a namesake serves again once its list is corrected', async () => {
+    const [first, second] = await ranAlone();
+    await second.start(alone(second));
+    first.spawn([`--ext-join=${first.url},${second.url}`]);
+    await expectSplit(first);
+    expect(first.log).toContain('take its members out of --initial-cluster and --ext-join');
+    rmSync(`${first.dataDir}/member/split`);
+    await first.start([...alone(first), `--ext-join=${first.url}`]);
+  });
+
   it('the second does not serve if it only gets --ext-join', async () => {
     const [first, second] = await ranAlone(() => DEFAULTS);
     await first.start(alone(first));
     second.spawn([...alone(second), `--ext-join=${first.url}`]);
     await expectSplit(second);
   });
+});
+
+it('a member that has run alone starts beside an unrelated etcd at a listed address', async () => {
+  const [first, second] = await ranAlone();
+  await second.start(['--name=scratch', `--initial-cluster=scratch=${second.peerUrl}`]);
+  await first.start([`--ext-join=${first.url},${second.url}`]);
+  await mustPost(first, 'kv/put', { key: btoa('k') });
 });
 
 it('an empty member does not bootstrap beside a listed peer that runs alone, but can be added', async () => {
@@ -96,32 +112,4 @@ it('an empty member does not bootstrap beside a listed peer that runs alone, but
   expect(await second.ended()).toMatchObject({ code: 1 });
   expect(second.log).toContain('runs a cluster without this member');
   await addAsLearner(first, second);
-});
-
-it('force-new-cluster counts again once it was taken out of the configuration file', async () => {
-  const [first, second] = await twoMembers();
-  const file = `${first.dataDir}.yml`;
-  const lines = memberFlags(first).map((flag) => flag.slice(2).replace('=', ': '));
-  const configure = (more: string) => writeFileSync(file, [...lines, more].join('\n'));
-  async function restartForced(before?: Program): Promise<Program> {
-    await before?.close();
-    configure('force-new-cluster: true');
-    const program = new Program([...THIS_BUILD, `--config-file=${file}`]);
-    onTestFinished(() => program.close());
-    await program.ready();
-    return program;
-  }
-  const memberCount = async () => (await mustPost(first, 'cluster/member/list')).members.length;
-
-  let survivor = await restartForced();
-  await addAsLearner(first, second);
-  survivor = await restartForced(survivor);
-  expect(survivor.log).toContain('ignoring --force-new-cluster');
-  expect(await memberCount()).toBe(2);
-
-  configure('');
-  await expect.poll(() => existsSync(`${first.dataDir}/member/forced`)).toBe(false);
-  await second.kill();
-  await restartForced(survivor);
-  expect(await memberCount()).toBe(1);
 });

@@ -41,10 +41,7 @@ const MARKERS = [
    * start with such settings, or it would serve whenever that cluster is down.
    */
   'split',
-  /**
-   * The previous start had `--force-new-cluster`, and the setting was not seen to be taken out. It
-   * must not remove the members that have joined since.
-   */
+  /** The previous start had `--force-new-cluster`, which must not remove those that joined since. */
   'forced',
   /** The data was restored, or forced to be the cluster's. Clients may have seen later revisions. */
   'restored',

@@ -14,7 +14,7 @@
 import { type ClusterId, hexId, type Index, type MemberId } from '../../base/types.ts';
 import type { Settings } from '../../config/flags.ts';
 import { gateEnabled } from '../../config/kinds.ts';
-import { effective, listedPeerUrls } from '../../config/start.ts';
+import { effective, listedPeers } from '../../config/start.ts';
 import { WalCorruptError } from '../../wal/segment.ts';
 import type { Member } from '../apply/members.ts';
 import {
@@ -112,7 +112,8 @@ export const verdictOn = {
       return { action: 'continue' };
     const error = new BootstrapError(
       `the listed peer ${url} runs a cluster without this member. To join that cluster, ${JOIN}. ` +
-        'To give it up, stop its members and empty their data directories',
+        'To give it up, stop its members and empty their data directories. If it is unrelated, ' +
+        'correct --initial-cluster',
     );
     return { action: 'stop', error };
   },
@@ -125,7 +126,8 @@ export const verdictOn = {
     config: Settings,
     clusters: readonly ListedCluster[],
   ): Verdict<'continue'> | StopVerdict {
-    const other = clusters.find(({ members }) => {
+    const listed = clusters.filter((cluster) => hasListedName(config, cluster));
+    const other = listed.find(({ members }) => {
       const started = members.filter(hasStarted);
       return started.length > 0 && !started.some((one) => isSelf(config, one, members));
     });
@@ -261,19 +263,36 @@ function isSelf(config: Settings, member: Member, list: readonly Member[]): bool
   return member.name === config.name || (sharesUrl && list.length > 1);
 }
 
+/**
+ * Whether the peer at `url` runs under the name that `--initial-cluster` gives it. If not, the list
+ * is out of date, and the host now has an unrelated etcd. An endpoint of `--ext-join` has no name
+ * of its own, so it may have any name in the list, or any at all if the list has no other member.
+ */
+export function hasListedName(config: Settings, { url, members }: ListedCluster): boolean {
+  const peers = listedPeers(config);
+  const entry = peers.find((peer) => peer.url === url);
+  const names = (entry ? [entry] : peers).map(({ name }) => name);
+  // A member that first ran with the default settings does not list the URL at which it responds.
+  const responder = members.find(({ peerUrls }) => peerUrls.includes(url));
+  const candidates = responder ? [responder] : members;
+  return names.length === 0 || candidates.some(({ name }) => names.includes(name));
+}
+
 /** Whether the settings name other members of this member's cluster. */
 export function listsOthers(config: Settings): boolean {
-  return listedPeerUrls(config).length > 0 || config.extJoin.length > 0;
+  return listedPeers(config).length > 0 || config.extJoin.length > 0;
 }
 
 const JOIN = 'start this member with --ext-join, or add it with etcdctl member add';
 
 function split(config: Settings, finding: string): StopVerdict {
+  const marker = `${effective(config).memberDir}/split`;
   const error = new BootstrapError(
     `this member is a cluster of its own, and ${finding} another one; nothing was deleted. To ` +
       `keep the other cluster's keys, move ${config.dataDir} away, and ${JOIN}. To keep this ` +
-      `member's keys, stop the other cluster, delete ${effective(config).memberDir}/split, start ` +
-      'this member, and add the others with empty data directories',
+      `member's keys, stop the other cluster, delete ${marker}, start this member, and add the ` +
+      'others with empty data directories. If the other cluster is unrelated, take its members ' +
+      'out of --initial-cluster and --ext-join, and delete that file',
   );
   return { action: 'stop', error, marker: 'split' };
 }

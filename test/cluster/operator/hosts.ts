@@ -21,7 +21,6 @@ const ROUTINE = /"level":"info"|took too long|request stats/;
 
 /** The programs of one implementation of etcd, and how its manual says to use them. */
 export interface Product {
-  readonly label: string;
   readonly etcd: readonly string[];
   readonly etcdctl: readonly string[];
   readonly etcdutl: readonly string[];

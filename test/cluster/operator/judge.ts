@@ -1,11 +1,9 @@
 // Decides whether a sequence passes, shrinks one that fails, and writes the report.
-import { join } from 'node:path';
 import { must } from '../../../src/base/assert.ts';
-import { referenceProgram } from '../../support/go-programs.mjs';
 import { textOf } from './commands.ts';
 import type { Product } from './hosts.ts';
 import { type Finding, type Outcome, run } from './run.ts';
-import { MANUAL, planOf, type Sequence } from './sequence.ts';
+import { planOf, type Sequence } from './sequence.ts';
 
 export interface Verdict {
   /**
@@ -20,29 +18,13 @@ export interface Verdict {
   readonly go: Outcome | null;
 }
 
-export const GO: Product = {
-  label: "Go's etcd",
-  etcd: [await referenceProgram('etcd')],
-  etcdctl: [await referenceProgram('etcdctl')],
-  etcdutl: [await referenceProgram('etcdutl')],
-  manual: { ...MANUAL, knowsExtJoin: false },
-};
-
-/** The programs of a built checkout. */
-export function productOf(checkout = join(import.meta.dirname, '../../..')): Product {
-  const program = (name: string) => [process.execPath, join(checkout, `dist/${name}.js`)];
-  return {
-    label: 'etcd-node',
-    etcd: program('etcd'),
-    etcdctl: program('etcdctl'),
-    etcdutl: program('etcdutl'),
-    manual: MANUAL,
-  };
-}
-
-export async function judge(sequence: Sequence, product: Product): Promise<Verdict> {
+export async function judge(
+  sequence: Sequence,
+  product: Product,
+  reference: Product,
+): Promise<Verdict> {
   const soundSteps = planOf(sequence).filter(({ hasErred }) => !hasErred).length;
-  const runGo = () => run({ ...sequence, steps: sequence.steps.slice(0, soundSteps) }, GO);
+  const runGo = () => run({ ...sequence, steps: sequence.steps.slice(0, soundSteps) }, reference);
   // What etcd does after a mistake is no standard, so it then runs only to explain an outage.
   const isSound = soundSteps === sequence.steps.length;
   const [tested, beside] = await Promise.all([run(sequence, product), isSound ? runGo() : null]);
@@ -87,6 +69,19 @@ function shorterThan({ traits, steps }: Sequence): Sequence[] {
   return [...fewer, ...plainer];
 }
 
+/** Returns `null` if the sequence passes, and otherwise the report on its shortest form. */
+export async function failureOf(
+  title: string,
+  sequence: Sequence,
+  product: Product,
+  reference: Product,
+): Promise<string | null> {
+  const judgeOne = (one: Sequence) => judge(one, product, reference);
+  const verdict = await judgeOne(sequence);
+  if (verdict.kind === 'passed') return null;
+  return reportOf(title, await shrink({ sequence, verdict }, judgeOne), product);
+}
+
 export function reportOf(title: string, { sequence, verdict }: Failure, product: Product): string {
   const steps = planOf(sequence, product.manual).map(({ procedure, mistake, commands }, at) => {
     const heading = `## ${at}. ${procedure}${mistake === undefined ? '' : `, but ${mistake}`}`;
@@ -97,7 +92,7 @@ export function reportOf(title: string, { sequence, verdict }: Failure, product:
   return [
     `${title}: ${verdict.kind}`,
     ...steps,
-    ...say(product.label, verdict.finding),
-    ...say(GO.label, verdict.go?.outage),
+    ...say('etcd-node', verdict.finding),
+    ...say("Go's etcd", verdict.go?.outage),
   ].join('\n\n');
 }

@@ -242,6 +242,8 @@ function restore(site: Site, size: number): void {
   const keepsSettings = site.chance('the usual settings', 70);
   for (const member of site.members) {
     if (!keepsSettings || !old.includes(member)) site.configure(member, 'new');
+    // Only `initial-cluster` has names, by which a member tells a former peer from an unrelated etcd.
+    if (!`${member.settings['initial-cluster']}`.includes(',')) site.updateExtJoin(member);
     site.start(member);
   }
   site.check();

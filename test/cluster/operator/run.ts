@@ -31,6 +31,8 @@ export interface Outcome {
   readonly acknowledged: number;
   /** How often a joiner exited and was started again. */
   readonly restarts: number;
+  /** The longest time for which the operator had to wait for something that then worked. */
+  readonly longestWait: { readonly what: string; readonly ms: number };
 }
 
 interface Service {
@@ -59,6 +61,7 @@ class Run {
   #patienceMs = PATIENCE_MS;
   #harm: Finding | null = null;
   #restarts = 0;
+  #longestWait = { what: 'nothing', ms: 0 };
 
   constructor(hosts: Hosts, trace: Product['trace']) {
     this.#trace = trace;
@@ -88,7 +91,13 @@ class Run {
       for (const error of await this.#hosts.close()) this.#noteHarm(error);
     }
     const { acknowledged } = this.#client.ledger;
-    return { outage, harm: this.#harm, acknowledged, restarts: this.#restarts };
+    return {
+      outage,
+      harm: this.#harm,
+      acknowledged,
+      restarts: this.#restarts,
+      longestWait: this.#longestWait,
+    };
   }
 
   #noteHarm(text: string): void {
@@ -179,7 +188,7 @@ class Run {
       this.#hosts.runTool('etcdctl', words).catch((error: Error) => {
         if (isDoneIf === undefined || !`${error.message}\n`.includes(`${isDoneIf}\n`)) throw error;
       });
-    await this.#until('etcdctl', attempt, TOOL_RETRY_MS);
+    await this.#until(`etcdctl ${args.slice(0, 2).join(' ')}`, attempt, TOOL_RETRY_MS);
   }
 
   #idOf(peerUrl: string, [url = '']: readonly string[]): Promise<string> {
@@ -198,7 +207,7 @@ class Run {
 
   async #checkOne(service: Service, peerUrls?: readonly string[]): Promise<void> {
     const { start } = service;
-    await this.#until(`${start.name} does not serve`, async () => {
+    await this.#until(`the check of ${start.name}`, async () => {
       if (service.program.hasEnded && !isJoining(service))
         throw new Outage(`${start.name} has exited:\n${lastLines(service.program)}`);
       if (start.role === 'unrelated') {
@@ -218,16 +227,20 @@ class Run {
 
   /** Repeats an attempt, as the manual's `until` loops do. */
   async #until<T>(what: string, attempt: () => Promise<T>, pauseMs = PROBE_RETRY_MS): Promise<T> {
-    for (const endMs = performance.now() + this.#patienceMs; ; await sleep(pauseMs)) {
+    for (const startMs = performance.now(); ; await sleep(pauseMs)) {
       try {
-        return await attempt();
+        const result = await attempt();
+        const ms = performance.now() - startMs;
+        if (ms > this.#longestWait.ms)
+          this.#longestWait = { what: `${what} in step ${this.#step}`, ms };
+        return result;
       } catch (error) {
         if (error instanceof Outage) throw error;
-        if (performance.now() < endMs) continue;
+        if (performance.now() < startMs + this.#patienceMs) continue;
         const logs = [...this.#services].map(([name, { program }]) => {
           return `  ${name}${program.hasEnded ? ', which has exited' : ''}:\n${lastLines(program)}`;
         });
-        throw new Outage([`${what}: ${(error as Error).message}`, ...logs].join('\n'));
+        throw new Outage([`gave up on ${what}: ${(error as Error).message}`, ...logs].join('\n'));
       }
     }
   }

@@ -27,10 +27,12 @@ export interface PlannedStep extends Step {
   readonly hasErred: boolean;
 }
 
-export const MANUAL: Manual = { knowsExtJoin: true, restartsSurvivor: false };
+export const MANUAL: Manual = { knowsExtJoin: true, restartsSurvivor: true };
 
 const STEPS = 6;
-const REPEAT_PERCENT = 35;
+const REPEAT_PERCENT = 25;
+/** These often do not apply, so they are drawn more often. */
+const SELDOM_POSSIBLE = ['reuse a freed host', 'reuse a freed host', 'replace a disk'] as const;
 const SEED_BOUND = 2 ** 32;
 
 export function planOf({ traits, steps }: Sequence, manual = MANUAL): PlannedStep[] {
@@ -66,9 +68,9 @@ function draw(random: Prng): Sequence {
     habits: random.below(SEED_BOUND),
   };
   const steps: Step[] = [{ procedure: 'bootstrap', seed: random.below(SEED_BOUND) }];
-  const all = Object.keys(PROCEDURES) as Procedure[];
+  const all = [...(Object.keys(PROCEDURES) as Procedure[]), ...SELDOM_POSSIBLE];
   while (steps.length <= STEPS) {
-    const earlier = steps.slice(1).map(({ procedure }) => procedure);
+    const earlier = all.filter((one) => steps.some(({ procedure }) => procedure === one));
     const repeats = earlier.length > 0 && random.chance(REPEAT_PERCENT);
     const step = {
       procedure: random.pick(repeats ? earlier : all),

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { checkServing } from './checks.ts';
 import { files, running } from './compared.ts';
-import { PROCEDURES, whenServing } from './procedures.ts';
+import { PROCEDURES, recoverQuorum, whenServing } from './procedures.ts';
 import type { Site } from './site.ts';
 
 const IGNORED = 'ignoring --force-new-cluster';
@@ -18,7 +18,7 @@ const memberCount = ({ running }: Machine) => running?.replica.view().members.li
 
 async function recovered() {
   const cluster = await running();
-  await PROCEDURES['recover from lost quorum'](cluster.site, cluster.a);
+  await recoverQuorum(cluster.site, cluster.a, false);
   await checkServing(cluster.site, cluster.site.members);
   return cluster;
 }

@@ -81,6 +81,24 @@ const restoreAll =
     await site.startInAnyOrder();
   };
 
+/** Without the restart, the survivor never learns that the setting was taken out. */
+export async function recoverQuorum(site: Site, survivor: Machine, restarts = true): Promise<void> {
+  const lost = site.others(survivor);
+  await site.stop(...lost, survivor);
+  site.acknowledged = new Map([...site.acknowledged].filter(([, at]) => at === survivor));
+  site.members = [survivor];
+  survivor.forcesNewCluster = true;
+  site.start(survivor);
+  await whenServing(site);
+  survivor.forcesNewCluster = false;
+  if (restarts) {
+    await site.stop(survivor);
+    site.start(survivor);
+    await whenServing(site);
+  }
+  for (const machine of lost) await add(site, machine);
+}
+
 export const PROCEDURES = {
   async 'restart one'(site, machine) {
     await site.stop(machine);
@@ -119,18 +137,7 @@ export const PROCEDURES = {
   },
   'restore all with a new token': restoreAll(true),
   'restore all with the same token': restoreAll(false),
-  async 'recover from lost quorum'(site, survivor) {
-    const lost = site.others(survivor);
-    await site.stop(...lost, survivor);
-    site.acknowledged = new Map([...site.acknowledged].filter(([, at]) => at === survivor));
-    site.members = [survivor];
-    await survivor.disk.lose('data/member/forced');
-    survivor.forcesNewCluster = true;
-    site.start(survivor);
-    await whenServing(site);
-    survivor.forcesNewCluster = false;
-    for (const machine of lost) await add(site, machine);
-  },
+  'recover from lost quorum': (site, survivor) => recoverQuorum(site, survivor),
   async 'deploy again with the same settings'(site) {
     const { length } = site.members;
     const isGrown = site.machines[0]?.bootstrapFlags?.initialCluster.includes(',') === false;
