@@ -1,6 +1,6 @@
 // What pages of other sites can do in Chromium, which resolves every name under .test to loopback.
 import { createServer, type RequestListener, request } from 'node:http';
-import type { Browser } from 'playwright-core';
+import type { Browser, BrowserContextOptions } from 'playwright-core';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { listening } from '../server/settings/sockets.ts';
 import { gatewayPut, postText } from '../support/post.ts';
@@ -29,8 +29,8 @@ async function site(serve: RequestListener): Promise<string> {
   return server.address.replace(/.*:/, '');
 }
 
-async function visit(url: string) {
-  const page = await browser.newPage();
+async function visit(url: string, options: BrowserContextOptions = {}) {
+  const page = await browser.newPage(options);
   onTestFinished(() => page.close());
   await page.goto(url);
   return page;
@@ -44,7 +44,10 @@ const attemptsAt = (url: string): string => `(async () => {
     range: await reads('/v3/kv/range', { method: 'POST', body: '${KEY}' }),
     snapshot: await reads('/v3/maintenance/snapshot', { method: 'POST', body: '{}' }),
     v2: await reads('/v2/keys'),
+    v2Head: await reads('/v2/keys', { method: 'HEAD' }),
+    v2Put: await reads('/v2/keys/a', { method: 'PUT', referrerPolicy: 'no-referrer' }),
     disguised: await reads('/v2/keys', disguise),
+    likeNode: await reads('/v2/keys', { headers: { 'user-agent': 'node', 'accept-language': '*' } }),
     watch: await new Promise((resolve) => {
       const socket = new WebSocket('${url.replace('http', 'ws')}/v3/watch');
       socket.onopen = socket.onerror = ({ type }) => resolve(type === 'open');
@@ -68,9 +71,19 @@ it.each([
   const empty = () => site((_request, response) => response.end('news'));
   const page = await visit(isRebound ? `${url}/version` : `http://${name}:${await empty()}`);
   const succeeded = await page.evaluate(attemptsAt(url));
-  const all = expect.arrayContaining(['range', 'snapshot', 'v2', 'watch']);
+  const all = expect.arrayContaining(['range', 'snapshot', 'v2', 'v2Head', 'v2Put', 'watch']);
   expect(succeeded).toEqual(isAllowed ? all : []);
   expect((await postText(server, 'kv/range', KEY)).includes('"kvs"')).toBe(!isAllowed);
+});
+
+// Chromium does not let a page replace User-Agent, but other browsers do.
+it("a rebound page that sends the User-Agent of Node's fetch reads only the monitoring endpoints", async () => {
+  const server = await member();
+  const url = `http://news.test:${server.port}`;
+  const page = await visit(`${url}/version`, { userAgent: 'node', locale: 'en' });
+  expect(await page.evaluate(attemptsAt(url))).toEqual([]);
+  expect(await page.evaluate(`fetch('/health').then(({ status }) => status)`)).toBe(200);
+  expect(await postText(server, 'kv/range', KEY)).toContain('"kvs"');
 });
 
 it.each(['keeps', 'replaces'])(

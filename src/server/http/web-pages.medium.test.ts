@@ -1,4 +1,5 @@
-// Which web pages and programs a member serves. test/ui/other-sites.slow.test.ts has a real browser.
+// Which web pages and programs a member serves. test/ui/other-sites.slow.test.ts has a real browser,
+// and test/server/http-clients has real programs.
 import { type IncomingMessage, request } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startEtcd } from '../../../test/support/kit.ts';
@@ -59,12 +60,14 @@ describe('a member without options', () => {
     await etcd.close();
   });
 
-  const readable = () => [
-    ...['v2/keys', 'metrics', 'debug/vars', 'version', 'health'].map((path) => `${url}/${path}`),
+  const guarded = () => [`${url}/v2/keys`, `${url}/debug/vars`, `${etcd.peerUrls[0]}/members`];
+  const monitoring = () => [
+    ...['metrics', 'version', 'health?exclude=NOSPACE', 'livez'].map((path) => `${url}/${path}`),
+    `${url}/readyz/linearizable_read`,
     `${metrics}/metrics`,
-    `${proxy.url}/metrics`,
-    `${etcd.peerUrls[0]}/members`,
+    ...['metrics', 'proxy/health'].map((path) => `${proxy.url}/${path}`),
   ];
+  const readable = () => [...guarded(), ...monitoring()];
 
   it.each(FOREIGN)('refuses the page of %s on every port', async (_name, headers) => {
     for (const path of ['v3/kv/deleterange', 'v3/maintenance/snapshot', 'v2/keys/a']) {
@@ -72,7 +75,9 @@ describe('a member without options', () => {
     }
     for (const target of readable()) expect(await send(target, 'GET', headers), target).toBe('403');
     expect(await send(`${url}/v3/kv/put`, 'OPTIONS', headers)).toBe('403');
-    expect(await send(`${url}/v3/watch`, 'GET', { ...headers, ...UPGRADE })).toBe('403');
+    expect(await send(`${url}/v3/watch`, 'GET', { ...BROWSER, ...headers, ...UPGRADE })).toBe(
+      '403',
+    );
     expect(await send(`${etcd.peerUrls[0]}/raft`, 'POST', headers)).toBe('403');
     expect(await etcd.client.get('key')).toBe('secret');
   });
@@ -80,17 +85,23 @@ describe('a member without options', () => {
   it.each([BROWSER, { ...BROWSER, 'user-agent': 'node', 'accept-language': '*' }])(
     'refuses a GET under a rebound name, which has no Origin: %j',
     async (headers) => {
-      for (const target of readable()) {
-        expect(await send(target, 'GET', { ...headers, host: NAME }), target).toBe('403');
-        expect(await send(target, 'GET', headers), target).toBe('200');
+      const rebound = { ...headers, host: NAME };
+      for (const target of [...guarded(), `${url}/v2/keys/health`, `${url}/v2/keys?/health`]) {
+        expect(await send(target, 'GET', rebound), target).toBe('403');
+        expect(await send(target, 'HEAD', rebound), target).toBe('403');
       }
+      for (const target of guarded())
+        expect(await send(target, 'GET', headers), target).toBe('200');
+      for (const target of monitoring()) {
+        expect(await send(target, 'GET', rebound), target).toBe('200');
+      }
+      expect(await send(`${url}/v3/kv/range`, 'POST', rebound)).toBe('200');
     },
   );
 
   it.each([
-    ['curl', { 'user-agent': 'curl/8.5.0' }],
-    ["Node's fetch", { ...BROWSER, 'user-agent': 'node', 'sec-fetch-mode': 'cors' }],
-    ["Deno's fetch", { ...BROWSER, 'user-agent': 'Deno/2.9.6', 'accept-encoding': 'gzip,br' }],
+    ["an older Node's fetch", { 'accept-language': '*', 'sec-fetch-mode': 'cors' }],
+    ["Deno's fetch", { 'accept-language': '*', 'accept-encoding': 'gzip,br' }],
     ['PowerShell', { 'user-agent': 'Mozilla/5.0 (Windows NT 10.0; en-US) PowerShell/7.4.1' }],
   ])('serves %s under any name', async (_name, given) => {
     const headers = { ...given, host: NAME };
@@ -99,9 +110,15 @@ describe('a member without options', () => {
   });
 
   it('serves a WebSocket library that sends an Origin, under any name', async () => {
-    for (const origin of [`http://${NAME}`, `ws://${NAME}`, 'http://localhost/']) {
+    for (const origin of [`http://${NAME}`, `ws://${NAME}`, 'http://proxy.example']) {
       expect(await send(`${url}/v3/watch`, 'GET', { ...UPGRADE, host: NAME, origin })).toBe('101');
     }
+  });
+
+  it("refuses another site's WebSocket from a browser that has an unusual User-Agent", async () => {
+    const browser = { ...BROWSER, 'user-agent': 'kiosk', 'accept-encoding': 'gzip, br' };
+    const headers = { ...browser, ...UPGRADE, origin: 'https://news.example' };
+    expect(await send(`${url}/v3/watch`, 'GET', headers)).toBe('403');
   });
 
   it.each(['http://localhost:5173', 'https://app.localhost', 'http://[::1]:80'])(
@@ -146,7 +163,11 @@ it('a member that is joining refuses other pages on both ports', async () => {
 
 describe("the member's own page", () => {
   const refusalOf = (headers: Headers, settings = {}, isSecure = false) => {
-    const request = { method: 'POST', url: '/', headers: { ...BROWSER, ...headers } };
+    const request = {
+      method: 'origin' in headers ? 'POST' : 'GET',
+      url: '/',
+      headers: { ...BROWSER, ...headers },
+    };
     return pageRefusal(pageRulesOf(settings), request, isSecure);
   };
   const own = (host: string, scheme = 'http') => ({ host, origin: `${scheme}://${host}` });

@@ -30,7 +30,9 @@ type PageSettings = Pick<
   Settings,
   'cors' | 'hostWhitelist' | 'advertiseClientUrls' | 'extGatewayCertAuth'
 >;
-export type PageRequest = Pick<HttpRequest, 'method' | 'url' | 'headers'>;
+export type PageRequest = Pick<HttpRequest, 'method' | 'url' | 'headers'> & {
+  readonly rawHeaders?: readonly string[];
+};
 
 export function pageRulesOf(config: Partial<PageSettings>): PageRules {
   const { cors = [], hostWhitelist = [], advertiseClientUrls = [] } = config;
@@ -49,7 +51,8 @@ export function pageRefusal(
   request: PageRequest,
   isSecure: boolean,
 ): string | null {
-  if (request.headers.origin === undefined && !hasBrowserHeaders(request.headers)) return null;
+  const { origin, 'sec-fetch-site': site } = request.headers;
+  if (origin === undefined && site === undefined && !isReadByBrowser(request)) return null;
   return rules.hasCertAuth && isSecure
     ? certAuthRefusal(rules, request)
     : ordinaryRefusal(rules, request, isSecure);
@@ -62,17 +65,28 @@ export function allowedOrigin({ origins }: PageRules, origin: string | undefined
   return (origins.size === 0 ? isLoopback(origin) : origins.has(origin)) ? origin : null;
 }
 
+/** What probes and scrapers read. It has no keys, so a rebound page may read it too. */
+const MONITORING = /^\/((proxy\/)?(health|metrics)|version|(livez|readyz)(\/\w+)?)(\?|$)/;
+
 /**
- * Recognizes a browser without its `Origin`, which a GET usually lacks. Browsers send
- * `Sec-Fetch-Site` only over TLS or to loopback, so never after DNS rebinding, and some let a page
- * replace `User-Agent`. No page can remove `Accept-Language`. Node's and Deno's `fetch` send it too,
- * but with a header that a browser never sends without `Sec-Fetch-Site`, and a page cannot set.
+ * Whether a request without `Origin` and `Sec-Fetch-Site` may be a rebound page's attempt to read.
+ * Browsers omit the first only from GET and HEAD, and send the second only over TLS or to loopback.
  */
-function hasBrowserHeaders(headers: IncomingHttpHeaders): boolean {
+function isReadByBrowser(request: PageRequest): boolean {
+  const { method, url = '' } = request;
+  return (method === 'GET' || method === 'HEAD') && isBrowser(request) && !MONITORING.test(url);
+}
+
+/** Some browsers let a page replace `User-Agent` and `Accept-Language`, but not remove them. */
+function isBrowser({ headers, rawHeaders = [] }: PageRequest): boolean {
   if (headers['sec-fetch-site'] !== undefined) return true;
   if (/^Mozilla\/(?!.*(PowerShell|compatible))/.test(headers['user-agent'] ?? '')) return true;
-  if (headers['accept-language'] === undefined) return false;
-  return headers['sec-fetch-mode'] === undefined && !headers['accept-encoding']?.includes('br');
+  const language = headers['accept-language'];
+  if (language !== '*') return language !== undefined;
+  // The `fetch` of Node and Deno sends `*`, and differs from a browser in what no page can set.
+  const isNode = rawHeaders[0] === 'host' && rawHeaders[2] === 'connection';
+  const isDeno = headers['accept-encoding']?.includes('br') === true;
+  return !isNode && !isDeno && headers['sec-fetch-mode'] === undefined;
 }
 
 function ordinaryRefusal(rules: PageRules, request: PageRequest, isSecure: boolean): string | null {
@@ -83,10 +97,10 @@ function ordinaryRefusal(rules: PageRules, request: PageRequest, isSecure: boole
   if (/^\/ui\/[\w-]+\.(js|css)$/.test(request.url ?? '')) return null;
   const isUpgrade = headers['sec-websocket-key'] !== undefined;
   if (origin !== undefined) {
+    // Some WebSocket libraries send an origin. A page cannot change the headers of its WebSocket.
+    if (isUpgrade && !isBrowser(request)) return null;
     // The scheme is not compared, because a reverse proxy may end TLS.
     const isOwn = withoutScheme(origin) === withoutScheme(host);
-    // Some WebSocket libraries send the server's address or localhost as the origin.
-    if (isUpgrade && !hasBrowserHeaders(headers) && (isOwn || isLoopback(origin))) return null;
     if (!isOwn) return `requests from web pages of other sites are refused; ${cureFor(origin)}`;
   } else if (isFromOtherSite(headers) && !followsLink(request)) {
     return 'requests from web pages of other sites are refused; see --cors';
