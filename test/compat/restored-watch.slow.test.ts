@@ -4,10 +4,12 @@ import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/index.ts';
 import { referenceProgram } from '../support/go-programs.mjs';
-import { freeAddresses, initialClusterOf } from '../support/member-flags.ts';
+import { freeAddresses, freeUrl, initialClusterOf } from '../support/member-flags.ts';
 import { gatewayPut } from '../support/post.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
+import { Program } from '../support/program.ts';
 import type { Server } from '../support/server.ts';
+import { testServer } from '../support/test-server.ts';
 
 const ours = (name: string) => [process.execPath, `dist/${name}.js`];
 const run = ([file = '', ...args]: readonly string[]) => promisify(execFile)(file, args);
@@ -53,3 +55,35 @@ it.each(["Go's", 'our'])(
     await expect(firstEvent(first, 2 * WRITES)).rejects.toThrow('compacted');
   },
 );
+
+it("the watch by which Go's grpc-proxy follows the leader stays open on a restored member", async () => {
+  const member = await testServer();
+  await member.start();
+  const backup = `${member.dataDir}.db`;
+  await run([...ours('etcdctl'), `--endpoints=${member.url}`, 'snapshot', 'save', backup]);
+  await member.kill();
+  await member.wipe();
+  await run([
+    ...[...ours('etcdutl'), 'snapshot', 'restore', backup, `--data-dir=${member.dataDir}`],
+    `--initial-cluster=${initialClusterOf([member])}`,
+    `--initial-advertise-peer-urls=${member.peerUrl}`,
+  ]);
+  await member.start();
+  const proxy = new Program([
+    ...[await referenceProgram('etcd'), 'grpc-proxy', 'start', `--endpoints=${member.endpoint}`],
+    ...[`--listen-addr=${new URL(await freeUrl()).host}`, `--data-dir=${member.dataDir}.proxy`],
+  ]);
+  onTestFinished(() => proxy.close());
+  const streamsOpened = async (): Promise<number> => {
+    const text = await (await fetch(`${member.url}/metrics`)).text();
+    return Number(/^grpc_server_started_total\{grpc_method="Watch".* (\d+)$/m.exec(text)?.[1]);
+  };
+  await expect.poll(streamsOpened, { timeout: 30_000 }).toBeGreaterThan(0);
+
+  // Each of these watches is cancelled by a check that also covers the proxy's.
+  const checks = 5;
+  for (let i = 0; i < checks; i++) {
+    await expect(firstEvent(member, WRITES)).rejects.toThrow('compacted');
+  }
+  expect(await streamsOpened()).toBe(1 + checks);
+});

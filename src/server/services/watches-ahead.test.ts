@@ -30,6 +30,7 @@ it('a watch that is ahead of a restored store is cancelled as compacted', async 
 
 it.each([
   ['starts at the next revision', 2, RESTORED],
+  ['starts at a revision that no store reaches', Number.MAX_SAFE_INTEGER, RESTORED],
   ['is ahead of a store that was not restored', 3, {}],
   ['is on a member that behaves as 3.7', 3, { ...RESTORED, settings: { extBehaveAs: '3.7' } }],
 ])('a watch that %s stays', async (_, startRevision, options) => {

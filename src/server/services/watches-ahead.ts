@@ -54,6 +54,9 @@ export class WatchesAhead {
   }
 
   #isAhead({ nextRevision }: Watcher): boolean {
+    // No client has seen a revision that saturates. Go's grpc-proxy keeps a watch there, only to
+    // notice the loss of the leader.
+    if (nextRevision >= Number.MAX_SAFE_INTEGER) return false;
     return nextRevision > this.#context.replica.view().store.revision + 1;
   }
 }
