@@ -30,3 +30,24 @@ it.each([true, false])(
     await expect(read).resolves.toBeUndefined();
   },
 );
+
+it.each(['before', 'after'])(
+  'a read keeps its own deadline in a stall that ends %s an earlier read times out',
+  async (when) => {
+    const reads = new ReadBarriers(new RequestIds(1n as MemberId, 0), 1000, DEAF, false);
+    const caller = { cancelled: false };
+    const early = reads.join(0, caller);
+    reads.expire(0);
+    const late = reads.join(900, caller);
+    const sent = when === 'before' ? reads.open(950) : null;
+    reads.expire(1000);
+    reads.confirm(must(sent ?? reads.open(1000), 'a request is sent'), 5, 1000);
+    reads.release(5);
+    reads.expire(1900);
+    expect(await Promise.allSettled([early, late])).toEqual([
+      { status: 'rejected', reason: errors.timeout },
+      { status: 'fulfilled', value: undefined },
+    ]);
+    expect(reads.open(5000)).toBeNull();
+  },
+);

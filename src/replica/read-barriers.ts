@@ -16,8 +16,8 @@ import type { Index } from '../base/types.ts';
 import { type RequestIds, Waiters } from './waiting.ts';
 
 /**
- * The reads that arrived between two passes of the replica's loop. They share one ReadIndex request
- * and one promise.
+ * The reads that arrived between two passes of the replica's loop. They share one ReadIndex request,
+ * one deadline and one promise.
  */
 interface Round {
   /**
@@ -63,8 +63,8 @@ export class ReadBarriers {
    */
   readonly #rounds = new Waiters<Round>();
   /**
-   * The promise that a newly arriving read shares with the other reads whose ReadIndex request has
-   * not been sent yet. It is `null` if there are no such reads.
+   * The promise that a newly arriving read shares with the others that have arrived since the last
+   * pass of the loop. It is `null` if there are no such reads.
    */
   #joining: Promise<void> | null = null;
   /**
@@ -129,10 +129,11 @@ export class ReadBarriers {
    * the previous request has had no response for `RETRY_MS`.
    */
   open(nowMs: number): Uint8Array | null {
-    const isDue = this.#joining !== null || this.#hasNewLeader;
+    const hasNewLeader = this.#hasNewLeader;
     this.#joining = null;
     this.#hasNewLeader = false;
     if (this.#unconfirmed === null) return null;
+    const isDue = hasNewLeader || this.#unconfirmed.request > this.#sent;
     if (nowMs >= this.#retryAtMs) {
       this.#retryAtMs = nowMs + RETRY_MS;
       this.#observer.readIndexRetried(this.#lastId, RETRY_MS);
@@ -181,10 +182,13 @@ export class ReadBarriers {
     }
   }
 
+  /** Called at the end of every pass of the loop, also of one that a disk stall keeps from `open`. */
   expire(nowMs: number): void {
-    this.#rounds.expire(nowMs, ({ request, index }) => {
-      if (index === null) this.#observer.readIndexTimedOut();
-      this.#forgetUpTo(request);
+    this.#joining = null;
+    this.#rounds.expire(nowMs, (round) => {
+      if (round.index === null) this.#observer.readIndexTimedOut();
+      // The rounds of a stall share a request, which the later ones still need.
+      this.#forgetUpTo(round === this.#unconfirmed ? round.request : round.request - 1);
       return errors.timeout;
     });
   }
@@ -200,8 +204,6 @@ export class ReadBarriers {
   #forgetUpTo(request: number): void {
     if (this.#unconfirmed !== null && this.#unconfirmed.request <= request) {
       this.#unconfirmed = null;
-      // While the disk stalls, reads can time out unsent. Later ones must not share that result.
-      this.#joining = null;
     }
     for (const [id, number] of this.#requests) {
       if (number > request && this.#unconfirmed !== null) return;

@@ -437,6 +437,23 @@ describe('during a slow WAL sync,', () => {
     expect(taken('pre-vote')).toEqual([]);
   });
 
+  it('each read at a member that behaves as etcd has its own deadline', async () => {
+    const syncs = heldSyncs();
+    const { replica, append, hear, taken, clock } = await follower(AS_ETCD, syncs.prepare);
+    syncs.isHeld = true;
+    await append([NO_OP]);
+    const read = () => outcomeOf(replica.readBarrier({ cancelled: false }));
+    const early = read();
+    await clock.advance(60 * TICK_MS);
+    const late = read();
+    await clock.advance(60 * TICK_MS);
+    expect([early.value, late.value]).toEqual([errors.timeout, 'pending']);
+    await syncs.release();
+    const { context } = must(taken('read-index').at(-1), 'a request is sent');
+    await hear('read-index-resp', { index: replica.applied, context });
+    expect(late.value).toBe('done');
+  });
+
   it('a leader hands over leadership if its followers commit without it', async () => {
     const successors: MemberId[] = [];
     const syncs = heldSyncs();
