@@ -196,6 +196,24 @@ it('the client converts any key to text and back', () => {
     const name = Array.from({ length: 6 }, () => parts[random.below(parts.length)]).join('');
     expect(keyOf(keyTextOf(name as Key))).toBe(name);
   }
+  const edges = '\x7f\x80\u07ff\u0800\ud7ff\ue000\uffff\u{10000}\u{10080}\u{10ffff}';
+  const invalid = [
+    'c1bf',
+    'e09fbf',
+    'eda080',
+    'edb280',
+    'f08fbfbf',
+    'f4908080',
+    'f58080',
+    'f09f92',
+  ];
+  for (const hex of invalid) {
+    const bytes = Buffer.from(hex, 'hex');
+    const key = keyOf(Buffer.concat([Buffer.from(edges), bytes]));
+    const text = edges + String.fromCharCode(...Array.from(bytes, (byte) => 0xdc00 + byte));
+    expect(keyTextOf(key), hex).toBe(text);
+    expect(keyOf(text), hex).toBe(key);
+  }
   expect(keyTextOf(keyOf('\ufeffé€💀'))).toBe('\ufeffé€💀');
 });
 

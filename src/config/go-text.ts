@@ -66,17 +66,28 @@ const ESCAPE =
 export function goUnquote(quoted: string): string | null {
   const inner = quoted.slice(1, -1);
   if (quoted.startsWith('`')) return inner.replaceAll('\r', '');
-  let isWrong = inner.includes('\n');
-  const text = inner.replace(ESCAPE, (whole, hex, octal, short, long) => {
-    if (hex !== undefined) return String.fromCharCode(Number.parseInt(hex, 16));
-    if (octal !== undefined) return String.fromCharCode(Number.parseInt(octal, 8));
-    const point = Number.parseInt(short ?? long ?? '-1', 16);
-    const known = unescapes.get(whole);
-    if (known !== undefined) return known;
-    if (point < 0 || point > 0x10ffff || (point >= 0xd800 && point < 0xe000)) isWrong = true;
-    return isWrong ? '' : Buffer.from(String.fromCodePoint(point), 'utf8').toString('latin1');
-  });
-  return isWrong ? null : text;
+  if (inner.includes('\n')) return null;
+  // `replace` would hold all matches in memory at once. No escape is shorter than its bytes.
+  const bytes = Buffer.allocUnsafe(inner.length);
+  let length = 0;
+  let from = 0;
+  for (const match of inner.matchAll(ESCAPE)) {
+    const text = unescaped(match);
+    if (text === null) return null;
+    length += bytes.write(inner.slice(from, match.index) + text, length, 'latin1');
+    from = match.index + match[0].length;
+  }
+  return bytes.toString('latin1', 0, length) + inner.slice(from);
+}
+
+function unescaped([whole, hex, octal, short, long]: RegExpExecArray): string | null {
+  if (hex !== undefined) return String.fromCharCode(Number.parseInt(hex, 16));
+  if (octal !== undefined) return String.fromCharCode(Number.parseInt(octal, 8));
+  const digits = short ?? long;
+  if (digits === undefined) return unescapes.get(whole) ?? null;
+  const point = Number.parseInt(digits, 16);
+  if (point > 0x10ffff || (point >= 0xd800 && point < 0xe000)) return null;
+  return Buffer.from(String.fromCodePoint(point), 'utf8').toString('latin1');
 }
 
 export type IntegerResult =

@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { type CtlInput, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
+import { type CtlInput, escaped, OUR_CTL, pairsOf, startCtl, utf8 } from '../support/ctl-bytes.ts';
 import { startEtcd } from '../support/kit.ts';
 
 const etcd = await startEtcd({ enableV2: true, bcryptCost: 4 });
@@ -68,6 +68,20 @@ it('etcdctl keeps a byte order mark, and bytes between double quotes', async () 
   const env = [`ETCDCTL_ENDPOINTS=${etcd.clientUrls[0]}`];
   const completion = await startCtl([...OUR_CTL, '__complete', 'get', 'q'], { env }).ended;
   expect(completion.out).toContain('q\xff\n');
+});
+
+it.each([
+  ['bare', (bytes: string) => bytes],
+  ['quoted', (bytes: string) => `"${bytes}"`],
+  ['escaped', (bytes: string) => `"${escaped(bytes)}"`],
+])('etcdctl txn takes a megabyte of %s bytes within a small heap', async (name, written) => {
+  const value = '\xff\xc3\xa9\x80'.repeat(250_000);
+  const { code, err } = await run(['txn'], {
+    stdin: `\nput large/${name} ${written(value)}\n\n\n`,
+    env: ['NODE_OPTIONS=--max-old-space-size=24'],
+  });
+  expect({ code, err }).toEqual({ code: 0, err: '' });
+  expect((await pairsOf(etcd.client)).get(`large/${name}`) === value).toBe(true);
 });
 
 it('etcdctl watch -i passes non-Latin arguments to its program', async () => {

@@ -50,28 +50,60 @@ export const NO_END = '\0' as Key;
 export function keyOf(text: Text): Key {
   if (typeof text !== 'string') return keyFromBytes(checkBytes(text));
   if (!ESCAPED_BYTE.test(text)) return keyFromText(text);
-  const parts = text
-    .split(ESCAPED_BYTE)
-    .map((part, i) =>
-      i % 2 === 0 ? keyFromText(part) : String.fromCharCode(part.charCodeAt(0) - ESCAPE),
-    );
-  return parts.join('') as Key;
+  // Node writes three bytes for each lone surrogate. Those of an escape are replaced in place.
+  const bytes = Buffer.from(text);
+  let length = 0;
+  for (let at = 0, from = 0; at < text.length; at++) {
+    const point = text.codePointAt(at) ?? 0;
+    const end = from + utf8Length(point);
+    if (point >= ESCAPE + 0x80 && point <= ESCAPE + 0xff) bytes[length++] = point - ESCAPE;
+    else while (from < end) bytes[length++] = bytes[from++] ?? 0;
+    from = end;
+    if (point > 0xffff) at++;
+  }
+  return keyFromBytes(bytes.subarray(0, length));
 }
 
 /** Invalid UTF-8 bytes are escaped as lone surrogates, as in Python's `surrogateescape`. */
 const ESCAPE = 0xdc00;
-const ESCAPED_BYTE = /([\udc80-\udcff])/u;
-/** Matches a UTF-8 lead byte with its continuation bytes, or any other non-ASCII byte. */
-const SEQUENCE =
-  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
+const ESCAPED_BYTE = /[\udc80-\udcff]/u;
 
 /** The inverse of `keyOf`: different keys never give the same text. */
 export function keyTextOf(key: Key): string {
-  return key.replace(SEQUENCE, (sequence) => {
-    const bytes = Buffer.from(sequence, 'latin1');
-    if (isUtf8(bytes)) return bytes.toString();
-    return String.fromCharCode(...Array.from(bytes, (byte) => ESCAPE + byte));
-  });
+  if (!/[\x80-\xff]/.test(key)) return key;
+  const bytes = bytesFromKey(key);
+  if (isUtf8(bytes)) return bytes.toString();
+  const units = Buffer.allocUnsafe(2 * bytes.length);
+  let length = 0;
+  for (let at = 0; at < bytes.length;) {
+    const point = codePointAt(bytes, at);
+    if (point > 0xffff) {
+      length = units.writeUInt16LE(0xd800 + ((point - 0x10000) >> 10), length);
+      length = units.writeUInt16LE(0xdc00 + (point & 0x3ff), length);
+    } else length = units.writeUInt16LE(point < 0 ? ESCAPE + (bytes[at] ?? 0) : point, length);
+    at += utf8Length(point);
+  }
+  return units.toString('utf16le', 0, length);
+}
+
+/** Decodes the UTF-8 sequence that begins at `at`, or returns -1 if there is no valid one. */
+function codePointAt(bytes: Uint8Array, at: number): number {
+  const lead = bytes[at] ?? 0;
+  if (lead < 0x80) return lead;
+  if (lead < 0xc2 || lead > 0xf4) return -1;
+  const length = lead < 0xe0 ? 2 : lead < 0xf0 ? 3 : 4;
+  let point = lead & (0x7f >> length);
+  for (let i = 1; i < length; i++) {
+    const next = bytes[at + i] ?? 0;
+    if (next >> 6 !== 2) return -1;
+    point = (point << 6) | (next & 0x3f);
+  }
+  const isScalar = point < 0xd800 || (point > 0xdfff && point <= 0x10ffff);
+  return isScalar && utf8Length(point) === length ? point : -1;
+}
+
+function utf8Length(point: number): number {
+  return point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4;
 }
 
 export function bytesOf(text: Text): Uint8Array {
