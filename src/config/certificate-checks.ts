@@ -31,6 +31,13 @@ const PORTS = [
   },
 ] as const;
 
+const MOVING_TO_TLS =
+  'To move a running cluster to TLS, finish each step on every member before the next: ' +
+  '(1) add an https URL on another port to --listen-peer-urls, together with --peer-cert-file, ' +
+  '--peer-key-file and --peer-trusted-ca-file, but no other check of certificates; ' +
+  '(2) run "etcdctl member update" with that URL; ' +
+  '(3) remove the http URL, advertise the https URL, and add the other checks';
+
 /** Returns the error for the first such setting, or null. */
 export function uncheckedCertificateError(config: Settings): string | null {
   return portError(config, PORTS[0]) ?? portError(config, PORTS[1]);
@@ -58,7 +65,8 @@ function portError(config: Settings, port: (typeof PORTS)[number]): string | nul
     if (open === undefined) continue;
     return (
       `--${demand} cannot protect ${open} in --${listener}: ` +
-      `use https or a loopback address there, or remove --${demand}`
+      `use https or a loopback address there, or remove --${demand}` +
+      (prefix === 'peer-' ? `. ${MOVING_TO_TLS}` : '')
     );
   }
   return null;
