@@ -7,6 +7,7 @@ subject_of() {
     test/server/scale/* | test/server/logins.* | test/ui/*) SUBJECT=scale ;;
     test/cluster/outage.*) SUBJECT=speed ;;
     test/cluster/sim/* | test/cluster/raft/* | src/client/*) SUBJECT=simulation ;;
+    test/cluster/operator/*) SUBJECT=beside-etcd ;;
     *.cluster.test.ts | test/cluster/*) SUBJECT=cluster ;;
     test/storage/power-cuts/*) SUBJECT=power-cuts ;;
     test/storage/*) SUBJECT=storage ;;
@@ -48,6 +49,7 @@ affects() {
     src/lab/*) [[ ! $1 =~ ^(cluster|simulation|power-cuts|clients|leaks|beside-etcd|etcd-e2e|kit)$ ]] ;;
     # The support files of these directories serve few stages. Every suite loads the table's reporter.
     test/server/scale/table.ts) true ;;
+    test/cluster/operator/*) [ "$1" = beside-etcd ] ;;
     test/server/scale/*) [ "$1" = scale ] ;;
     test/server/leaks/*) [ "$1" = leaks ] ;;
     test/storage/power-cuts/*) [ "$1" = power-cuts ] ;;

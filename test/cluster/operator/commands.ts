@@ -16,6 +16,8 @@ export interface Start {
   readonly flags: Settings;
   /** A joiner is started again until it serves, because a peer may not have applied its addition. */
   readonly role: 'member' | 'joiner' | 'unrelated';
+  /** The same start without its mistake, if it has one. */
+  readonly corrected?: Start;
 }
 
 /** Runs `etcdctl` until it succeeds. The argument `ID` stands for the member at `peerUrl`. */

@@ -65,9 +65,16 @@ function grow(site: Site, asLearner: boolean): void {
 function join(site: Site, member: Member, asLearner = site.chance('as a learner', 50)): void {
   const isByHand = !site.usesExtJoin || site.chance('the tool adds it', 30);
   const add = ['add', member.name, `--peer-urls=${site.peerUrl(member)}`, `--learner=${asLearner}`];
-  if (isByHand) site.changeMember(member, add, 'Peer URLs already exists');
+  const isEarly = !site.traits.hasExtJoin && site.chance('it starts before it is added', 15);
   site.configure(member, 'existing');
-  site.start(member, 'joiner');
+  if (isEarly) site.start(member, 'joiner');
+  if (isByHand) site.changeMember(member, add, 'Peer URLs already exists');
+  if (!isEarly) site.start(member, 'joiner');
+  if (asLearner && site.chance('the learner restarts', 20)) {
+    site.run({ do: 'sleep', seconds: 2 });
+    site.stop([member]);
+    site.start(member, 'joiner');
+  }
   if (asLearner && !site.usesExtJoin)
     site.changeMember(member, ['promote', 'ID'], 'can only promote a learner member');
   site.check();
@@ -83,6 +90,8 @@ function remove(site: Site): void {
   const member = site.pickMember('removed');
   const hasFailed = site.members.length > 2 && site.chance('it has failed', 50);
   if (hasFailed) site.stop([member]);
+  if (hasFailed && site.chance('its host is reused at once', 50))
+    startUnrelated(site, member.host, true);
   expel(site, member);
   if (!hasFailed) site.stop([member]);
   site.wipe([member]);
@@ -272,13 +281,18 @@ function rebuild(site: Site): void {
 function reuseHost(site: Site): void {
   const [host] = site.ranked('reused', site.freed);
   if (host === undefined) return;
+  startUnrelated(site, host, site.chance('its own token', 50));
+  site.check();
+}
+
+/** An etcd that the cluster still dials needs a token of its own, or it may have the cluster's ID. */
+function startUnrelated(site: Site, host: number, hasOwnToken: boolean): void {
   site.reused.add(host);
   const name = site.pick('its name', ['default', 'scratch']);
   const settings = {
     'initial-cluster': `${name}=${site.peerUrl({ host })}`,
-    ...(site.chance('its own token', 50) && { 'initial-cluster-token': 'another-lab' }),
+    ...(hasOwnToken && { 'initial-cluster-token': 'another-lab' }),
   };
   site.start({ name, host, form: 'flags', settings }, 'unrelated', `other${host}`);
   site.run({ do: 'sleep', seconds: 6 });
-  site.check();
 }

@@ -82,9 +82,8 @@ class Run {
     } catch (error) {
       if (!(error instanceof Outage)) throw error;
       outage = { step: this.#step, text: error.message };
-      // The members that do serve must still have the right data.
-      await sleep(AFTERMATH_MS);
-      await Promise.allSettled(this.#members.map(({ start }) => this.#client.audit(start)));
+      await this.#auditThoseThatServe();
+      await this.#correctSettings();
     } finally {
       await this.#stop([...this.#services.keys()], 'SIGKILL');
       this.#client.close();
@@ -98,6 +97,23 @@ class Run {
       restarts: this.#restarts,
       longestWait: this.#longestWait,
     };
+  }
+
+  async #auditThoseThatServe(): Promise<void> {
+    await sleep(AFTERMATH_MS);
+    await Promise.allSettled(this.#members.map(({ start }) => this.#client.audit(start)));
+  }
+
+  /** A start that was refused must not have damaged the data either. */
+  async #correctSettings(): Promise<void> {
+    const starts = this.#members.flatMap(({ start }) => start.corrected ?? []);
+    if (starts.length === 0) return;
+    await this.#stop(
+      starts.map(({ name }) => name),
+      'SIGKILL',
+    );
+    for (const start of starts) this.#start(start);
+    await this.#auditThoseThatServe();
   }
 
   #noteHarm(text: string): void {

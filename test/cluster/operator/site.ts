@@ -196,7 +196,7 @@ export class Site {
     const isHit = member === this.#firstStarted || this.chance('the mistake is on all', 50);
     const mistaken = isHit && role !== 'unrelated' ? mistakenStart(this.#mistake, sound) : null;
     this.hasErred ||= mistaken !== null;
-    this.run(mistaken ?? sound);
+    this.run(mistaken === null ? sound : { ...mistaken, corrected: sound });
   }
 
   editFile(member: Member): void {

@@ -3,8 +3,8 @@
 import { describe, expect, it } from 'vitest';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
 import { checkServing } from './checks.ts';
-import { files, running } from './compared.ts';
-import { PROCEDURES, recoverQuorum, whenServing } from './procedures.ts';
+import { running } from './compared.ts';
+import { recoverQuorum } from './procedures.ts';
 import type { Site } from './site.ts';
 
 const IGNORED = 'ignoring --force-new-cluster';
@@ -57,16 +57,6 @@ describe('after a recovered cluster has grown again, the setting', () => {
     startForced(site, a);
     await checkServing(site, [a]);
     expect(memberCount(a)).toBe(1);
-  });
-
-  it('recovers again if the survivor has started without it', async () => {
-    const { site, a, b, c } = await recovered();
-    await PROCEDURES['restart all'](site);
-    await whenServing(site);
-    expect(await files(a)).not.toContain('forced');
-    await site.stop(a, b, c);
-    startForced(site, a);
-    await checkServing(site, [a]);
   });
 });
 

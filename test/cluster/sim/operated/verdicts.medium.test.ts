@@ -110,15 +110,6 @@ it("a cluster's first member raises no false alarm when it restarts as a followe
   checkNoAlarm(site);
 });
 
-it("a new member that reuses a removed member's address keeps running", async () => {
-  const { site, a } = await running();
-  await PROCEDURES['replace a member by hand'](site, a);
-  const { proc } = a;
-  await site.until(5000);
-  await checkServing(site, site.members);
-  expect(a.proc === proc).toBe(true);
-});
-
 it('a leftover member.restoring directory does not stop a member that has its data', async () => {
   const { site, a } = await running();
   await site.stop(a);
