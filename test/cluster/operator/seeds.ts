@@ -1,5 +1,5 @@
 // The seeds that `.ci/run` runs. operator.long.test.ts shows that the first two fail on 0.12.0.
 export const SECOND_RECOVERY = 22;
 export const REUSED_HOST = 30;
-/** With the two above, these have every procedure and trait. */
-export const OTHERS = [8, 12, 95];
+/** With the two above, these have every procedure, trait and form of settings. */
+export const OTHERS = [3, 49, 95];
