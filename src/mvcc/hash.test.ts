@@ -1,4 +1,4 @@
-import { beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
@@ -189,6 +189,74 @@ describe('hashes computed by compactions', () => {
     await store.runCompaction(noPause, never);
     expect(store.compactionHashes().map((hash) => hash.revision)).toEqual([3]);
     expect(await entries(rows)).toBe('4_0 5_0 6_0');
+  });
+});
+
+describe('if compactions are not hashed, the hash that a client has asked for', () => {
+  let rows = new MemoryRows();
+  let store: KvStore;
+  const ask = (revision: number) => store.hashKv(revision, null, true);
+
+  beforeEach(async () => {
+    rows = new MemoryRows();
+    store = await KvStore.open(rows, { hashesCompactions: false });
+    for (let i = 0; i < 20; i++) put(store, `k${i % 7}`, `${i}`);
+  });
+
+  it('is returned for ten compactions as their own hash would be, and they read no row', async () => {
+    const hashing = await KvStore.open(new MemoryRows());
+    for (let i = 0; i < 20; i++) put(hashing, `k${i % 7}`, `${i}`);
+    const reads = (['walk', 'scan', 'get'] as const).map((name) => vi.spyOn(rows, name));
+    for (let revision = 10; revision <= 21; revision++) {
+      await ask(revision === 21 ? 0 : revision);
+      for (const read of reads) read.mockClear();
+      await Promise.all([store, hashing].map((one) => compact(one, revision)));
+      expect(reads.flatMap(({ mock }) => mock.calls)).toEqual([]);
+      for (let at = 9; at <= revision; at++)
+        expect(await ask(at)).toEqual(await hashing.hashKv(at));
+    }
+  });
+
+  it('is computed anew until its revision is compacted, and always for a member or revision 0', async () => {
+    const walk = vi.spyOn(rows, 'walk');
+    await ask(21);
+    await ask(21);
+    expect(walk).toHaveBeenCalledTimes(2);
+    await compact(store, 21);
+    expect(await ask(21)).toMatchObject({ compactRevision: -1 });
+    expect(await ask(0)).toMatchObject({ compactRevision: 21 });
+    expect(await store.hashKv(21)).toMatchObject({ compactRevision: 21 });
+    expect(store.compactionHashes()).toEqual([]);
+  });
+
+  it('is forgotten at a compaction to another revision', async () => {
+    await ask(15);
+    await compact(store, 10);
+    await compact(store, 15);
+    expect(await ask(15)).toMatchObject({ compactRevision: 15 });
+  });
+
+  it('is forgotten when the store is replaced', async () => {
+    await ask(15);
+    await compact(store, 15);
+    store = await KvStore.open(rows, { hashesCompactions: false, former: store });
+    expect(await ask(15)).toMatchObject({ compactRevision: 15 });
+  });
+
+  it('is forgotten after too many others', async () => {
+    const limit = vi.spyOn(limits, 'askedHashesMax', 'get').mockReturnValue(2 as never);
+    onTestFinished(() => limit.mockRestore());
+    for (const revision of [15, 16, 17]) await ask(revision);
+    await compact(store, 15);
+    expect(await ask(15)).toMatchObject({ compactRevision: 15 });
+  });
+
+  it('is not kept if it covers records that a compaction had yet to delete', async () => {
+    for (let i = 0; i < 7; i++) remove(store, `k${i}`);
+    expect(store.compact(15)).toBeNull();
+    expect(await ask(28)).toMatchObject({ countsCompacted: true });
+    await compact(store, 28);
+    expect(await ask(28)).toMatchObject({ compactRevision: 28 });
   });
 });
 

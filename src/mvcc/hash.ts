@@ -1,7 +1,7 @@
 /**
  * HashKV: etcd's CRC-32C over the records of bucket `key`. It is equal on all members with the same
- * history and compact revision, because compacted records that await deletion are skipped. Only the
- * hashes of compactions are kept; caching others would hide corruption.
+ * history and compact revision, because compacted records that await deletion are skipped. Only
+ * hashes at compacted revisions are served from memory; caching others would hide corruption.
  */
 
 import { buckets } from '../base/buckets.ts';
@@ -122,5 +122,37 @@ export class CompactionHashes {
   /** Returns the stored hashes, oldest first. */
   all(): readonly CompactionHash[] {
     return this.#hashes;
+  }
+}
+
+/**
+ * Stands in for the hashes of compactions where these are not computed. In etcd, HashKV at a
+ * revision keeps its result when that revision is compacted. Here it does if a client has asked for
+ * it since the compaction before.
+ *
+ * Safety: only clients get these hashes. Members that compare their data must read it.
+ */
+export class AskedHashes {
+  /** The latest hash at each revision, oldest first. */
+  readonly #asked = new Map<Revision, CompactionHash>();
+  /** The hashes at the last compactions, with `null` where no client had asked. */
+  readonly #compacted: (CompactionHash | null)[] = [];
+
+  add({ hash, hashRevision: revision, compactRevision }: HashResult): void {
+    this.#asked.delete(revision);
+    this.#asked.set(revision, { hash, revision, compactRevision });
+    const [oldest = 0] = this.#asked.keys();
+    if (this.#asked.size > limits.askedHashesMax) this.#asked.delete(oldest);
+  }
+
+  compacted(revision: Revision, previous: Revision): void {
+    const asked = this.#asked.get(revision);
+    this.#compacted.push(asked?.compactRevision === previous ? asked : null);
+    if (this.#compacted.length > limits.compactionHashesMax) this.#compacted.shift();
+  }
+
+  /** Returns the hash that a client got at `revision` before the compaction to it, or null. */
+  at(revision: Revision): CompactionHash | null {
+    return this.#compacted.find((hash) => hash?.revision === revision) ?? null;
   }
 }

@@ -59,9 +59,14 @@ export interface ReplicaReads extends ReplicaStatus {
   whenApplied(index: Index): Promise<void>;
   /**
    * Computes etcd's HashKV at `revision`, or at the current revision if that is 0. Rejects when
-   * `signal` is aborted. The default signal is `stopping`.
+   * `signal` is aborted. The default signal is `stopping`. With `isForClient`, the result at a
+   * compacted revision may be one that a client got before the compaction.
    */
-  hashKv(revision: Revision, signal?: AbortSignal): Promise<HashResult | EtcdError>;
+  hashKv(
+    revision: Revision,
+    signal?: AbortSignal,
+    isForClient?: boolean,
+  ): Promise<HashResult | EtcdError>;
   /** Resolves once the scheduled MVCC compactions have deleted their records from the backend. */
   whenCompacted(): Promise<void>;
 }

@@ -141,7 +141,9 @@ export function createMaintenance(
     },
 
     async hashKV({ revision }, caller = LOCAL_CALLER) {
-      const result = await hashing(caller, () => replica.hashKv(revision), observer.revisionHashed);
+      // The peer port passes no caller.
+      const work = () => replica.hashKv(revision, replica.stopping, caller !== LOCAL_CALLER);
+      const result = await hashing(caller, work, observer.revisionHashed);
       if (result instanceof EtcdError) throw result;
       const { hash, compactRevision, hashRevision, currentRevision } = result;
       return { header: header(currentRevision), hash, compactRevision, hashRevision };
