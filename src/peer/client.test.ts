@@ -12,7 +12,7 @@ import { type EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { ClusterId, Key, LeaseId, MemberId } from '../base/types.ts';
 import { systemClock } from '../platform/clock.ts';
-import { PeerClient, parseMembers } from './client.ts';
+import { type AroundRequest, PeerClient, parseMembers } from './client.ts';
 import type { PeerApi } from './server.ts';
 
 const ID = 14_814_482_222_513_300_965n as MemberId;
@@ -467,16 +467,17 @@ describe('/downgrade/enabled', () => {
 });
 
 describe('a peer request', () => {
-  it('is refused if too many are forwarded, and other calls leave room for renewals', async () => {
-    const around = () => new Promise<never>(() => {});
+  it('waits if too many are forwarded, and other calls leave room for renewals', async () => {
+    const sent: string[] = [];
+    const around: AroundRequest = (_url, _send, { path }) => new Promise(() => sent.push(path));
     const limited = new PeerClient({ clock: systemClock, around, forwardsMax: () => 4 });
-    const outcome = (call: Promise<unknown>) =>
-      Promise.race([call.catch((error: unknown) => error), setImmediate('sent')]);
-    const promote = () => outcome(limited.promote(node.url, ID, null, never));
-    const renew = () => outcome(limited.leaseKeepAlive(node.url, 1n as never, never));
-    const three = ['sent', 'sent', errors.tooManyRequests];
-    for (const call of [promote, renew])
-      expect(await Promise.all([1, 2, 3].map(call))).toEqual(three);
+    const calls = [
+      ...[1, 2].map(() => limited.leaseTimeToLive(node.url, LEASE, false, never)),
+      limited.promote(node.url, ID, null, never),
+      ...[1, 2, 3].map(() => limited.leaseKeepAlive(node.url, LEASE, never)),
+    ];
+    expect(await Promise.race([...calls, setImmediate('pending')])).toBe('pending');
+    expect(sent).toEqual(['/leases/internal', '/leases/internal', '/leases', '/leases']);
   });
 
   it('times out without a response', async () => {

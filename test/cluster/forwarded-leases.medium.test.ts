@@ -3,6 +3,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { IncomingMessage } from 'node:http';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import { limits } from '../../src/base/limits.ts';
 import type { LeaseId } from '../../src/base/types.ts';
 import { keyOf } from '../../src/client/kv/pairs.ts';
 import { unaryMethods } from '../../src/client/rpc.ts';
@@ -108,6 +109,23 @@ it.each([
   ]);
   expect(new Set(await Promise.all(calls.flat()))).toEqual(new Set([600]));
   expect(new Set([...portsOf('/leases'), ...portsOf('/leases/internal')]).size).toBeGreaterThan(10);
+});
+
+it('lease requests wait while the follower has no connection to spare', async () => {
+  const { link, leader, follower } = await twoMembers('http');
+  const portsOf = watchRequests(leader.peerUrl);
+  // The follower may then forward 45 calls at a time.
+  const limit = vi.spyOn(limits, 'connectionsMax', 'get').mockReturnValue(100 as never);
+  onTestFinished(() => limit.mockRestore());
+  link.delay(50);
+  const calls = Array.from({ length: 120 }, () => [
+    follower.connection.call(leaseKeepAlive, { id }).then(({ ttl }) => ttl),
+    follower.connection.call(leaseTimeToLive, { id }).then(({ grantedTtl }) => grantedTtl),
+  ]);
+  expect(new Set(await Promise.all(calls.flat()))).toEqual(new Set([600]));
+  // A probe may take one of the connections, which is then replaced.
+  const ports = new Set([...portsOf('/leases'), ...portsOf('/leases/internal')]);
+  expect(ports.size).toBeLessThan(50);
 });
 
 it('the renewals of one stream of the JSON gateway overlap', async () => {
