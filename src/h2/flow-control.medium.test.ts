@@ -261,7 +261,8 @@ describe('incoming data', () => {
       peer.send(request(id), data(id, part));
       await peer.until(() => requestMemory.bytes === part.length * ((id + 1) / 2));
     }
-    others(limits.requestsBytesMax - 1.5 * part.length);
+    // The first bytes of a request may also use the share of small requests, which is an eighth.
+    others(1.125 * limits.requestsBytesMax - 1.5 * part.length);
     peer.send(request(5), data(5, part));
     await peer.until(() => peer.calls.some(({ cancelled }) => cancelled));
     others(0);

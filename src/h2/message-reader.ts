@@ -61,7 +61,8 @@ export class MessageReader {
     }
     if (pos >= end || sink.closed) return;
     this.#partial ??= new ReassemblyBuffer(requestMemory, this.#onEvicted);
-    this.#partial.add(chunk.subarray(pos, end));
+    const total = end - pos < PREFIX_BYTES ? undefined : PREFIX_BYTES + chunk.readUInt32BE(pos + 1);
+    this.#partial.add(chunk.subarray(pos, end), total);
   }
 
   #admit(length: number, sink: MessageSink): boolean {

@@ -57,10 +57,10 @@ describe('the request memory budget', () => {
   it('refuses the excess of a burst by its declared length, until the others have had a second', () => {
     const budget = new MemoryBudget(options);
     const { hold, lost } = holders(budget);
-    for (const name of ['a', 'b', 'c', 'd']) hold(name, STEP + 1, 4 * STEP);
-    expect([lost, budget.bytes]).toEqual([['d'], 12 * STEP]);
+    for (const name of ['a', 'b', 'c', 'd']) hold(name, STEP + 1, 5 * STEP);
+    expect([lost, budget.bytes]).toEqual([['d'], 15 * STEP]);
     vi.advanceTimersByTime(1000);
-    hold('e', STEP + 1, 4 * STEP);
+    hold('e', STEP + 1, 5 * STEP);
     expect(lost).toEqual(['d', 'a']);
   });
 
@@ -68,7 +68,7 @@ describe('the request memory budget', () => {
     const budget = new MemoryBudget(options);
     const { hold, lost } = holders(budget);
     for (const name of ['a', 'b', 'c', 'd']) hold(name, 100, 10 * STEP);
-    hold('e', STEP + 1, 4 * STEP);
+    hold('e', STEP + 1, 5 * STEP);
     expect(lost).toEqual([]);
   });
 
@@ -77,12 +77,38 @@ describe('the request memory budget', () => {
     const { hold, lost } = holders(budget);
     expect(budget.admit(10 * STEP)).toBe(true);
     hold('small', 500);
-    hold('large', STEP + 1);
-    hold('small too', STEP);
-    expect([lost, budget.admit(2000), budget.admit(1000)]).toEqual([['large'], false, true]);
+    hold('large', STEP + 1, 5 * STEP);
+    hold('of unknown length', 4 * STEP + 1);
+    hold('small too', 3 * STEP, 4 * STEP);
+    expect([lost.splice(0), budget.admit(5 * STEP)]).toEqual([
+      ['large', 'of unknown length'],
+      false,
+    ]);
     budget.release(10 * STEP);
-    hold('later', STEP + 1);
-    expect([lost, budget.admit(2000)]).toEqual([['large'], true]);
+    hold('later', STEP + 1, 5 * STEP);
+    expect([lost, budget.admit(5 * STEP)]).toEqual([[], true]);
+  });
+
+  it('admits small requests beside large ones that fill it, up to a share of their own', () => {
+    const budget = new MemoryBudget(options);
+    expect(budget.admit(20 * STEP)).toBe(true);
+    const sizes = [STEP, STEP, 2000, 1000];
+    expect(sizes.map((bytes) => budget.admit(bytes))).toEqual([true, true, false, true]);
+    budget.release(STEP);
+    expect(budget.admit(2000)).toBe(true);
+  });
+
+  it('lets a small request arrive in parts during a burst, at no cost to the large ones', () => {
+    const budget = new MemoryBudget({ bytesMax: 100 * STEP });
+    const { hold, lost } = holders(budget);
+    hold('small', 1000, 2000);
+    vi.advanceTimersByTime(5000);
+    for (let i = 0; i < 10; i++) hold(`${i}`, STEP + 1, 11 * STEP);
+    hold('medium', STEP + 1, 5 * STEP);
+    hold('small too', 1000, 2000);
+    hold('0', 2 * STEP, 11 * STEP);
+    for (let i = 0; i < 4; i++) hold(`new ${i}`, STEP, 11 * STEP);
+    expect(lost).toEqual(['medium', 'new 3']);
   });
 
   it('evicts incomplete requests after the idle timeout', () => {
@@ -149,8 +175,8 @@ describe('the body of a JSON request', () => {
   it('is read to its end and rejected after eviction', async () => {
     const others = requestMemory.share(() => {});
     const refused = await read((stream) => {
-      stream.write('half', () => {
-        others(limits.requestsBytesMax);
+      stream.write(Buffer.alloc(5 * STEP), () => {
+        others(2 * limits.requestsBytesMax);
         const requester = requestMemory.share(() => {});
         requester(1);
         requester(0);

@@ -5,17 +5,20 @@
  * longest are evicted. A complete request cannot be evicted, so while those fill the budget, a large
  * request is refused at its first bytes.
  *
- * A large request reserves its declared length, and for a moment no other reservation evicts it. So
+ * A large request reserves its declared length, and for a moment no other large one evicts it. So
  * the excess of a burst is refused before it is sent, and does not fill the memory with garbage.
+ *
+ * Small requests have a share beyond the budget, so that they are served beside such a burst.
  */
 
 import { limits } from '../limits.ts';
 
 /** Requests up to this size are never refused. Only their number is limited. */
-const SMALL_REQUEST_BYTES = 1024;
-/** Holders may always use this part of the budget, since a small request can arrive in parts too. */
-const HOLDERS_SHARE_MIN = 1 / 8;
-const RESERVATION_MS = 1000;
+const TINY_REQUEST_BYTES = 1024;
+/** Requests up to this size fit into any HTTP/2 window, so an early refusal would save nothing. */
+const SMALL_REQUEST_BYTES = 64 * 1024;
+/** Small requests, complete or not, may take this part of the budget even if large ones fill it. */
+const SMALL_SHARE = 1 / 8;
 
 interface BudgetOptions {
   readonly bytesMax: number;
@@ -30,6 +33,7 @@ interface Holder {
   lastProgressMs: number;
   /** What it is charged: the bytes received, or its reservation. */
   charged: number;
+  isSmall: boolean;
   reservedUntilMs: number;
   readonly onEvicted: () => void;
 }
@@ -39,6 +43,8 @@ export class MemoryBudget {
   #bytes = 0;
   /** The size of the complete, decompressed requests that are being served. */
   #admittedBytes = 0;
+  /** The size of the small requests, whether they are being received or served. */
+  #smallBytes = 0;
   /** The requests that hold memory, ordered by their last progress, oldest first. */
   readonly #holders = new Set<Holder>();
 
@@ -47,7 +53,7 @@ export class MemoryBudget {
   }
 
   static counts(bytes: number): boolean {
-    return bytes > SMALL_REQUEST_BYTES;
+    return bytes > TINY_REQUEST_BYTES;
   }
 
   /** The size of the partially received requests. */
@@ -58,14 +64,15 @@ export class MemoryBudget {
   /** Admits a complete request unless the budget is full, so also the one that crosses the limit. */
   admit(bytes: number): boolean {
     if (!MemoryBudget.counts(bytes)) return true;
-    if (this.#isFull) return false;
-    this.#admittedBytes += bytes;
+    const hasShare = bytes <= SMALL_REQUEST_BYTES && this.#smallBytes < this.#smallBytesMax;
+    if (this.#isFull && !hasShare) return false;
+    this.#charge(bytes, 1);
     return true;
   }
 
   /** Frees a request's bytes. Call it once per admitted request, with the size given to `admit`. */
   release(bytes: number): void {
-    if (MemoryBudget.counts(bytes)) this.#admittedBytes -= bytes;
+    if (MemoryBudget.counts(bytes)) this.#charge(bytes, -1);
   }
 
   /**
@@ -79,6 +86,7 @@ export class MemoryBudget {
       progress: 0,
       lastProgressMs: 0,
       charged: 0,
+      isSmall: true,
       reservedUntilMs: 0,
       onEvicted,
     };
@@ -99,15 +107,27 @@ export class MemoryBudget {
     return this.#admittedBytes >= this.#options.bytesMax;
   }
 
+  get #smallBytesMax(): number {
+    return this.#options.bytesMax * SMALL_SHARE;
+  }
+
+  #charge(bytes: number, sign: 1 | -1): void {
+    this.#admittedBytes += sign * bytes;
+    if (bytes <= SMALL_REQUEST_BYTES) this.#smallBytes += sign * bytes;
+  }
+
   #hold(holder: Holder, bytes: number, declared?: number): void {
-    const isLarge = bytes > limits.memoryStepBytes;
+    const isSmall = (declared ?? bytes) <= SMALL_REQUEST_BYTES;
+    const isLarge = !isSmall && bytes > limits.memoryStepBytes;
     const charged = isLarge ? (declared ?? bytes) : bytes;
-    const grows = isLarge && charged > holder.charged;
-    if (grows && this.#isFull) return this.#evict(holder);
-    const reserves = grows && declared !== undefined;
-    if (reserves) holder.reservedUntilMs = performance.now() + RESERVATION_MS;
+    const grows = charged > holder.charged;
+    if (isLarge && grows && this.#isFull) return this.#evict(holder);
+    if (isLarge && grows && declared !== undefined)
+      holder.reservedUntilMs = performance.now() + limits.requestReservationMs;
     const more = bytes - holder.bytes;
     this.#bytes += charged - holder.charged;
+    this.#smallBytes += (isSmall ? bytes : 0) - (holder.isSmall ? holder.bytes : 0);
+    holder.isSmall = isSmall;
     holder.bytes = bytes;
     holder.charged = charged;
     if (bytes === 0) this.#holders.delete(holder);
@@ -119,13 +139,16 @@ export class MemoryBudget {
       this.#holders.delete(holder);
       this.#holders.add(holder);
     }
+    if (!grows) return;
     // The growing request may take the total over the limit. Evict the longest-stalled requests
     // only while the total without the growing one exceeds the limit.
-    const { bytesMax } = this.#options;
-    const room = Math.max(bytesMax - this.#admittedBytes, bytesMax * HOLDERS_SHARE_MIN);
+    const free = Math.max(this.#options.bytesMax - this.#admittedBytes, 0);
+    const room = isLarge ? Math.max(free, this.#smallBytesMax) : free + this.#smallBytesMax;
     for (const oldest of this.#holders) {
       if (holder.bytes === 0 || this.#bytes - holder.charged <= room) return;
-      const yields = reserves && performance.now() < oldest.reservedUntilMs;
+      if (oldest.isSmall && this.#smallBytes <= this.#smallBytesMax) continue;
+      const yields =
+        !isSmall && declared !== undefined && performance.now() < oldest.reservedUntilMs;
       this.#evict(yields ? holder : oldest);
     }
   }

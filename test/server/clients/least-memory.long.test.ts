@@ -1,5 +1,7 @@
 // A member and a proxy with the least memory that the manual allows, which the kernel enforces.
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { connect } from 'node:http2';
 import { expect, it, onTestFinished } from 'vitest';
 import { keyOf } from '../../../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../../../src/client/rpc.ts';
@@ -39,23 +41,60 @@ async function watches(connection: Connection, count: number) {
   return { refusals: [...refusals], next };
 }
 
-it.runIf(CAN_LIMIT)('a member refuses the excess of a burst of large puts', async () => {
+it.runIf(CAN_LIMIT)('a member stores the large puts that it has memory for', async () => {
   const member = await limitedMember(MEMORY_MIB);
   await member.spawn().ready();
-  const clients = Array.from({ length: 200 }, () => connectTo(member.url));
-  const bystander = connectTo(member.url);
-  for (let round = 0; round < 5; round++) {
-    const burst = [...clients, ...clients, ...clients].map((client) =>
-      client.call(put, { key, value }).then(() => 'stored', String),
-    );
-    await bystander.call(put, { key: keyOf('bystander') });
-    expect([...new Set(await Promise.all(burst))].sort()).toEqual([
-      expect.stringMatching(/gRPC status 8: .*too.many.requests/),
-      'stored',
-    ]);
-  }
-  await bystander.call(put, { key, value });
+  const clients = Array.from({ length: 30 }, () => connectTo(member.url));
+  await Promise.all(
+    clients.map(async (client) => {
+      for (let i = 0; i < 3; i++) await client.call(put, { key, value });
+    }),
+  );
+  expect((await connectTo(member.url).call(range, { key, countOnly: true })).header).toMatchObject({
+    revision: 1 + 3 * clients.length,
+  });
 });
+
+it.runIf(CAN_LIMIT)('a member with 512 MiB takes a put of 100 KiB in one round trip', async () => {
+  const member = await limitedMember(512);
+  await member.spawn().ready();
+  const session = connect(member.url);
+  onTestFinished(() => session.destroy());
+  const [{ initialWindowSize }] = await once(session, 'remoteSettings');
+  const request = frame(put.encode({ key, value: value.subarray(0, 100 * 1024) }));
+  expect(initialWindowSize).toBeGreaterThan(request.length);
+});
+
+it.runIf(CAN_LIMIT).each([MEMORY_MIB, 512])(
+  'a member with %i MiB refuses only the excess of a burst of large puts',
+  async (mib) => {
+    const member = await limitedMember(mib);
+    await member.spawn().ready();
+    const clients = Array.from({ length: 200 }, () => connectTo(member.url));
+    const bystander = connectTo(member.url);
+    for (let round = 0; round < 5; round++) {
+      const burst = [...clients, ...clients, ...clients].map((client) =>
+        client.call(put, { key, value }).then(() => 'stored', String),
+      );
+      let isOver = false;
+      const outcomes = Promise.all(burst).finally(() => {
+        isOver = true;
+      });
+      const bystanders = [200, 2000, 40_000].map(async (bytes) => {
+        const small = { key: keyOf('bystander'), value: value.subarray(0, bytes) };
+        const json = { key: btoa('bystander'), value: small.value.toString('base64') };
+        while (!isOver)
+          await Promise.all([bystander.call(put, small), mustPost(member, 'kv/put', json)]);
+      });
+      await Promise.all(bystanders);
+      expect([...new Set(await outcomes)].sort()).toEqual([
+        expect.stringMatching(/gRPC status 8: .*too.many.requests/),
+        'stored',
+      ]);
+    }
+    await bystander.call(put, { key, value });
+  },
+);
 
 it.runIf(CAN_LIMIT)('a member refuses the watches that it has no memory for', async () => {
   const member = await limitedMember(MEMORY_MIB);

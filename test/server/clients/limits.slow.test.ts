@@ -203,11 +203,14 @@ const LIMITS: Record<string, Limit> = {
   },
   'Incomplete requests': {
     on: withBody,
+    // Otherwise the last upload would be refused if all of them arrived within a second.
+    lowered: { requestReservationMs: 0 },
     async test(member, transport) {
       const first = await stalledUpload(member, transport);
       for (let i = 0; i < 44; i++) await stalledUpload(member, transport);
       const last = await stalledUpload(member, transport);
-      expect(requestMemory.bytes).toBeLessThan(33 * MIB);
+      // One request may cross the limit, and has 1.34 MB as JSON.
+      expect(requestMemory.bytes).toBeLessThan(32 * MIB + 1_340_000);
       await expectEvicted(first);
       last.client.wire.release();
       await saw(last.call, SUCCESS);
