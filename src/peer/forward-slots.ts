@@ -55,7 +55,9 @@ export class ForwardSlots {
   }
 
   #startWaiting(): void {
-    const [renewals, others, count] = [this.#renewals, this.#others, this.#count()];
+    const renewals = this.#renewals;
+    const others = this.#others;
+    const count = this.#count();
     while (renewals.inFlight + others.inFlight < count) {
       const [renewal] = renewals.waiting;
       const [other] = others.inFlight < count / 2 ? others.waiting : [];
