@@ -17,6 +17,8 @@ import {
 } from './commands.ts';
 import { HOSTS, type Manual } from './site.ts';
 
+/** No member outlives a run that is killed. */
+const ENDS_WITH_PARENT = ['setpriv', '--pdeathsig', 'KILL'];
 const ROUTINE = /"level":"info"|took too long|request stats/;
 
 /** The programs of one implementation of etcd, and how its manual says to use them. */
@@ -70,7 +72,10 @@ export class Hosts {
     const { args, env, file } = launchOf(start);
     if (file !== null) this.writeConfig(start.name, file);
     const cwd = this.#directory(start.name);
-    const program = new Program([...this.#product.etcd, ...args], { env, cwd });
+    const program = new Program([...ENDS_WITH_PARENT, ...this.#product.etcd, ...args], {
+      env,
+      cwd,
+    });
     this.#programs.push(program);
     return program;
   }

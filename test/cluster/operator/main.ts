@@ -1,6 +1,7 @@
 // Runs many seeds of the random operator, and exits with 1 if one fails. README.md has the options.
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
+import { setup, teardown } from '../../support/temporary-folder.ts';
 import { judge, reportOf, shrink } from './judge.ts';
 import { GO, OLD_MANUAL, productOf } from './products.ts';
 import { sequenceOf } from './sequence.ts';
@@ -56,6 +57,9 @@ async function work(): Promise<void> {
   }
 }
 
+setup();
+process.on('exit', teardown);
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1));
 await Promise.all(Array.from({ length: Number(values.parallel) }, work));
 console.log(`${passed} passed, ${seeds.length - passed} failed`);
 process.exitCode = passed > 0 && passed === seeds.length ? 0 : 1;
