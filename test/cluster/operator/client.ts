@@ -42,7 +42,6 @@ export class Client {
   }
 
   async lock(url: string): Promise<void> {
-    this.ledger.lease = null;
     const { ID: lease } = await this.#call(url, 'lease/grant', { TTL: LEASE_TTL });
     await this.#call(url, 'kv/put', { key: LOCK, lease });
     this.ledger.lease = lease;

@@ -100,6 +100,9 @@ class Run {
   }
 
   async #auditThoseThatServe(): Promise<void> {
+    // The client writes only once it has the lock, and the member that was to grant it may be down.
+    for (const { start } of this.#members)
+      if (this.#client.ledger.lease === null) await this.#client.lock(start.url).catch(() => {});
     await sleep(AFTERMATH_MS);
     await Promise.allSettled(this.#members.map(({ start }) => this.#client.audit(start)));
   }
