@@ -41,16 +41,19 @@ describe('a peer request body', () => {
     expect(peerRequestMemory.bytes).toBe(0);
   });
 
-  it('is dropped when it stalls and other requests need its memory', async () => {
-    const { stream, body } = bodyOf();
-    stream.write('a beginning');
-    const whole = body.all(1000);
-    await expect.poll(() => peerRequestMemory.bytes).toBe(11);
-    others(limits.peerPostsBytesMax + 1);
+  it('is dropped when it stalls and other requests need its memory, unless it is small', async () => {
+    const [small, large] = [bodyOf(), bodyOf()];
+    small.stream.write('a beginning');
+    large.stream.write(Buffer.alloc(100_000));
+    const [short, whole] = [small.body.all(1000), large.body.all(200_000)];
+    await expect.poll(() => peerRequestMemory.bytes).toBe(100_011);
+    others(2 * limits.peerPostsBytesMax);
     const newcomer = bodyOf();
     newcomer.stream.end('in one piece');
     expect(String(await newcomer.body.all(1000))).toBe('in one piece');
     await expect(whole).rejects.toThrow(TooLongError);
+    small.stream.end(' and an end');
+    expect(String(await short)).toBe('a beginning and an end');
   });
 
   it('is rejected when it alone exceeds the limit', async () => {
