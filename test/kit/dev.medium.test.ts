@@ -129,10 +129,12 @@ it('etcd-node dev rejects cross-origin requests', async () => {
       asked.on('upgrade', (_, socket) => resolve(`upgraded ${socket.destroy().destroyed}`));
       asked.on('error', reject).end();
     });
-  const [own, other] = [{ origin: `http://${host}` }, { origin: 'http://example.org' }];
+  const browser = { 'user-agent': 'Mozilla/5.0' };
+  const own = { ...browser, origin: `http://${host}` };
+  const other = { ...browser, origin: 'http://example.org' };
   expect(await ask('/ui', {})).toBe('307 /ui/');
   expect(await ask('/ui/', {})).toBe('200');
-  expect(await ask('/ui/', { host: 'example.org', 'user-agent': 'Mozilla/5.0' })).toBe('403');
+  expect(await ask('/ui/', { ...browser, host: 'example.org' })).toBe('403');
   expect(await ask('/version', own)).toBe(`200 ${own.origin}`);
   expect(await ask('/version', other)).toBe('403');
   expect(await ask('/v3/watch', own)).toBe('upgraded true');

@@ -47,7 +47,7 @@ export class Hosts {
     this.#product = product;
     this.#ports = ports;
     if (!isSecure) return;
-    const ca = new Authority('lab', { folder: this.root });
+    const ca = new Authority('operator', { folder: this.root });
     const names = HOSTS.map((host) => `127.0.0.${host}`);
     const { cert, key } = ca.issue({ commonName: 'host', names });
     this.tls = { ca: ca.cert, cert, key };

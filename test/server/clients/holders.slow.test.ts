@@ -18,7 +18,7 @@ import {
   LIST,
   type Work,
 } from './holders.ts';
-import { type Member, startMember, until } from './member.ts';
+import { type Member, startMember, until, withLimits } from './member.ts';
 import { Client, TRANSPORTS, type Transport } from './transports.ts';
 
 // The size classes then have 4, 8, 16 and 8 MiB, uploads have 16 MiB, and backups have 4 slots.
@@ -78,6 +78,8 @@ const CASES = (Object.keys(HOLDER_KINDS) as (keyof typeof HOLDER_KINDS)[]).flatM
 it.each(CASES)(
   'clients that hold memory ($count × $kind over $over, $state) delay only calls that need the same memory budget',
   async ({ kind, over, state, count }) => {
+    // Reservations expire in real time, so they would not notice that the bystanders arrive later.
+    withLimits({ requestReservationMs: 0 });
     const clients: Client[] = [];
     onTestFinished(() => clients.forEach((client) => void client.close()));
     const connect = (name: string): Promise<Client> => {
