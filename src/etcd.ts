@@ -14,7 +14,7 @@ import type { Log } from './log/log.ts';
 import { LogOutputError } from './log/outputs.ts';
 import { STDERR, standardQueue } from './log/streams.ts';
 import { type Member, startMember } from './member/member.ts';
-import { announceStart, OWNER_HINT } from './member/start-up.ts';
+import { announceStart, hasData, OWNER_HINT } from './member/start-up.ts';
 import { MEMBER_REMOVED } from './peer/headers.ts';
 import { memberClock } from './platform/clock.ts';
 import { defaultHost } from './platform/hosts.ts';
@@ -66,7 +66,7 @@ async function main(): Promise<void> {
   }
   prepareForSignals();
   const launched = takeLaunched(process.env, process.pid);
-  const host = { program: launched.program, defaultHost: defaultHost() };
+  const host = { program: launched.program, defaultHost: defaultHost(), hasData };
   const parsed = parseCommandLine(args, process.env, loadConfigText, host);
   if (parsed.kind === 'print') {
     stdio.err(parsed.stderr);

@@ -21,7 +21,6 @@ import {
   opposingQuorum,
 } from '../cluster/data-comparison.ts';
 import { hasOlderAuthRules } from '../cluster/peer-versions.ts';
-import { isQuorum } from '../cluster/quorum.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
@@ -29,6 +28,7 @@ import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
+import { isQuorum } from '../replica/apply/quorum.ts';
 import { verdictOn } from '../replica/data-loss/policy.ts';
 import type { ReplicaPeers, ReplicaReads } from '../replica/roles.ts';
 

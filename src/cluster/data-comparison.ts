@@ -21,8 +21,8 @@ import { compareHash, EMPTY_HASH, groupByHash, type HashResult } from '../mvcc/h
 import type { PeerClient, PeerHash } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
+import { isQuorum } from '../replica/apply/quorum.ts';
 import type { ReplicaReads } from '../replica/roles.ts';
-import { isQuorum } from './quorum.ts';
 
 export interface ComparisonDeps {
   readonly replica: Pick<

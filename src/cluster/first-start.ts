@@ -32,6 +32,7 @@ import { checkUrl, splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerMembers, PeerRequests, PeerVersions } from '../peer/client.ts';
 import type { Member } from '../replica/apply/members.ts';
+import { isQuorum } from '../replica/apply/quorum.ts';
 import {
   BootstrapError,
   bootstrapMembers,
@@ -40,7 +41,6 @@ import {
   type Start,
 } from '../replica/bootstrap/bootstrap.ts';
 import { hasListedName, type ListedCluster, verdictOn } from '../replica/data-loss/policy.ts';
-import { isQuorum } from './quorum.ts';
 
 interface JoinDeps {
   readonly config: Settings;

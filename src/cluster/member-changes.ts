@@ -19,9 +19,9 @@ import type { PeerRequests } from '../peer/client.ts';
 import type { ConfChange } from '../raft/messages.ts';
 import { encodeJointChange, type MemberChange } from '../replica/apply/entry.ts';
 import { type Member, memberIdOf, memberJson } from '../replica/apply/members.ts';
+import { isQuorum } from '../replica/apply/quorum.ts';
 import type { ReplicaDiagnostics, ReplicaReads, ReplicaWrites } from '../replica/roles.ts';
 import { fetchVersions } from './peer-versions.ts';
-import { isQuorum } from './quorum.ts';
 
 type ChangingReplica = Pick<
   ReplicaReads & ReplicaWrites & ReplicaDiagnostics,

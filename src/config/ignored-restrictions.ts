@@ -2,7 +2,8 @@
  * Recognizes a setting that restricts access among those that are not read: the flags and
  * variables beside a configuration file, and the misspelled, misplaced or repeated ones. etcd
  * ignores them all. A member refuses to start, unless the restriction is in effect anyway. The
- * same holds for backups and the audit log, whose absence shows only when they are needed.
+ * same holds for backups and the audit log, whose absence shows only when they are needed, and
+ * for the settings without which a member that has no data would start an empty cluster of its own.
  */
 
 import { DISTANCE_MAX, distance } from '../base/spelling.ts';
@@ -17,6 +18,7 @@ import {
   settingName,
   specOf,
 } from './flags.ts';
+import { listedPeers } from './start.ts';
 
 export interface Ignored {
   /** A flag, a variable, or the dotted path of a key in the configuration file. */
@@ -35,7 +37,23 @@ interface Restriction {
   readonly aliases?: readonly string[];
   /** What the setting does, unless it restricts access. */
   readonly effect?: string;
+  /** Whether a member with these settings is safe without the ignored `value`. */
+  readonly isNeedless?: (config: Settings, value: unknown) => boolean;
+  /** Set if the setting matters only to a member without data. */
+  readonly isForFirstStart?: true;
 }
+
+const DEFAULTS = defaultDraft();
+
+const hasNoBackups = ({ extBackupDir }: Settings): boolean => extBackupDir === '';
+
+/** Whether a setting that is in effect tells a member without data who its peers are. */
+function knowsPeers(config: Settings): boolean {
+  const { initialCluster, extJoin, extJoinMayFound } = config;
+  return initialCluster !== DEFAULTS.initialCluster || (extJoin.length > 0 && !extJoinMayFound);
+}
+
+const NAMES_CLUSTER = { effect: "names this member's cluster", isForFirstStart: true } as const;
 
 const RESTRICTIONS: readonly Restriction[] = [
   { client: 'client-cert-auth', peer: 'peer-client-cert-auth', aliases: ['cert-auth'] },
@@ -61,19 +79,46 @@ const RESTRICTIONS: readonly Restriction[] = [
   { client: 'cors' },
   { client: 'ext-backup-dir', effect: 'turns on backups' },
   { client: 'ext-audit-log-path', aliases: ['ext-audit-log'], effect: 'turns on the audit log' },
+  { client: 'ext-backup-interval', effect: 'schedules backups', isNeedless: hasNoBackups },
+  {
+    client: 'ext-backup-retention',
+    effect: 'decides which backups are deleted',
+    isNeedless: hasNoBackups,
+  },
+  {
+    client: 'data-dir',
+    effect: "says where this member's data is",
+    isForFirstStart: true,
+    isNeedless: ({ dataDir, name }, value) => dataDir !== '' || value === `${name}.etcd`,
+  },
+  {
+    ...NAMES_CLUSTER,
+    client: 'initial-cluster',
+    isNeedless: (config, value) =>
+      knowsPeers(config) ||
+      (typeof value === 'string' && listedPeers({ ...config, initialCluster: value }).length === 0),
+  },
+  { ...NAMES_CLUSTER, client: 'discovery-srv', isNeedless: knowsPeers },
+  { ...NAMES_CLUSTER, client: 'discovery-endpoints', isNeedless: knowsPeers },
+  { ...NAMES_CLUSTER, client: 'ext-join', isNeedless: ({ extJoin }) => extJoin.length > 0 },
 ];
 
-/** Returns the error for the first restriction in `ignored` that `config` lacks, or null. */
+/**
+ * Returns the error for the first restriction in `ignored` that `config` lacks, or null. `hasData`
+ * is called only if the result depends on it.
+ */
 export function ignoredRestrictionError(
   ignored: readonly Ignored[],
   config: Settings,
   file: string | null,
+  hasData: () => boolean,
 ): string | null {
   for (const { name, value, problem } of ignored) {
     const meant = restrictionOf(name);
     if (meant === undefined || isHarmless(meant, value, config)) continue;
-    const effect =
-      RESTRICTIONS.find(({ client }) => client === meant)?.effect ?? 'restricts access';
+    const restriction = RESTRICTIONS.find(({ client }) => client === meant);
+    const { effect = 'restricts access', isNeedless, isForFirstStart } = restriction ?? {};
+    if (isNeedless?.(config, value) || (isForFirstStart && hasData())) continue;
     const { yaml, fileOnly } = specOf(meant);
     const place =
       file === null && !fileOnly
@@ -129,5 +174,5 @@ function isHarmless(name: FlagName, value: unknown, config: Settings): boolean {
     throw error;
   }
   const textIn = (settings: Settings): string => [settings[settingName(name)]].flat().sort().join();
-  return [config, defaultDraft()].some((settings) => textIn(settings) === textIn(wanted));
+  return [config, DEFAULTS].some((settings) => textIn(settings) === textIn(wanted));
 }

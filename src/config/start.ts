@@ -124,6 +124,10 @@ export function listedPeers({ initialCluster, name }: Settings): readonly Listed
   return all.filter((peer) => peer.name !== name);
 }
 
+export function listedPeerUrls(config: Settings): string[] {
+  return listedPeers(config).map(({ url }) => url);
+}
+
 /** Formats members as sorted `name=url` pairs, as etcd does. */
 function clusterText(members: ReadonlyMap<string, readonly string[]>): string {
   const pairs = [...members].flatMap(([name, urls]) => urls.map((url) => `${name}=${url}`));

@@ -5,11 +5,11 @@
 
 import { errors } from '../base/errors.ts';
 import type { PrimaryLeases } from '../cluster/leases.ts';
-import { isQuorum } from '../cluster/quorum.ts';
 import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
 import { type Member, memberJson } from '../replica/apply/members.ts';
 import type { DowngradeInfo } from '../replica/apply/position.ts';
+import { isQuorum } from '../replica/apply/quorum.ts';
 import type { ReplicaReads } from '../replica/roles.ts';
 import { type Access, LOCAL_CALLER } from '../server/calls/access.ts';
 import { versionText } from '../server/http/http.ts';

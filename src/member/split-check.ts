@@ -1,25 +1,23 @@
 /**
- * Finds members that first ran alone, and were then configured as one cluster. `--initial-cluster`
- * and `--ext-join` have no effect on a member that has data, so each would stay a healthy cluster
- * with its own keys, and grant the same locks.
+ * Finds members that are meant to be one cluster, but are each a healthy cluster with its own keys,
+ * and so would grant the same locks. That has two causes:
  *
- * Only a member that has never had a peer checks. The settings of any other may be long out of
- * date, and name addresses that belong to an unrelated cluster by now.
+ * - They first ran alone. `--initial-cluster` and `--ext-join` have no effect on a member that has
+ *   data. Only a member that has never had a peer checks this. The settings of any other may be
+ *   long out of date, and name addresses that belong to an unrelated cluster by now.
+ * - They were all started with `--force-new-cluster`, too close together to find each other before.
+ *   Each responds to its peers before it asks them, so at most one finds no other.
  */
 
 import type { Boundary } from '../base/boundary.ts';
 import { type Clock, pause } from '../base/ports.ts';
 import { orAborted } from '../base/signals.ts';
 import type { Settings } from '../config/flags.ts';
-import { listedPeers } from '../config/start.ts';
+import { listedPeerUrls } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerRequests } from '../peer/client.ts';
-import {
-  type ListedCluster,
-  listsOthers,
-  type StopVerdict,
-  verdictOn,
-} from '../replica/data-loss/policy.ts';
+import { memberListsAt } from '../replica/bootstrap/force-check.ts';
+import { listsOthers, type StopVerdict, verdictOn } from '../replica/data-loss/policy.ts';
 import type { ReplicaPeers } from '../replica/roles.ts';
 import type { SelfJoin } from './ports.ts';
 
@@ -31,19 +29,22 @@ interface SplitCheckDeps {
   readonly clock: Clock;
   readonly boundary: Boundary;
   readonly log: Pick<Log, 'warn'>;
-  readonly replica: Pick<ReplicaPeers, 'view' | 'walGuard' | 'stopping'>;
+  readonly replica: Pick<
+    ReplicaPeers,
+    'view' | 'walGuard' | 'stopping' | 'clusterId' | 'memberId' | 'formerPeerUrls'
+  >;
   readonly peers: Pick<PeerRequests, 'members'>;
   readonly joiner: Pick<SelfJoin, 'listedClusters'> | undefined;
 }
 
-/** Stops the member if a listed peer runs another cluster. Call it before serving clients. */
+/** Stops the member if a peer runs another cluster. Call it before serving clients. */
 export async function checkForSplit(deps: SplitCheckDeps): Promise<void> {
   const { config, boundary, log, replica } = deps;
-  if (config.extSkipDataCheck || !listsOthers(config) || !hasAlwaysBeenAlone(deps)) return;
+  if (config.extSkipDataCheck || !mayBeSplit(deps)) return;
   const verdict = await verdictNow(deps);
   if (verdict !== null) return replica.walGuard.stop(verdict);
   void boundary.run('split check', () => keepChecking(deps));
-  if (listedPeers(config).length === 0) return;
+  if (listedPeerUrls(config).length === 0 || hasHadPeers(deps)) return;
   log.warn('this member is a cluster of its own, although --initial-cluster lists others', {
     'initial-cluster': config.initialCluster,
     advice:
@@ -61,30 +62,49 @@ async function keepChecking(deps: SplitCheckDeps): Promise<void> {
   let isSuspected = false;
   for (;;) {
     await pause(clock, INTERVAL_MS, replica.stopping);
-    if (replica.stopping.aborted || !hasAlwaysBeenAlone(deps)) return;
+    if (replica.stopping.aborted || !mayBeSplit(deps)) return;
     const verdict = await verdictNow(deps);
     if (verdict !== null && isSuspected) return replica.walGuard.stop(verdict);
     isSuspected = verdict !== null;
   }
 }
 
-function hasAlwaysBeenAlone({ replica }: SplitCheckDeps): boolean {
-  const { members } = replica.view();
-  return members.list().length === 1 && [...members.removed()].length === 0;
+function mayBeSplit(deps: SplitCheckDeps): boolean {
+  const { config, replica } = deps;
+  if (replica.view().members.list().length !== 1) return false;
+  if (!hasHadPeers(deps)) return listsOthers(config);
+  return config.forceNewCluster && formerPeerUrls(deps).length > 0;
+}
+
+function hasHadPeers({ replica }: SplitCheckDeps): boolean {
+  return [...replica.view().members.removed()].length > 0;
+}
+
+function formerPeerUrls({ config, replica }: SplitCheckDeps): string[] {
+  return [...new Set([...replica.formerPeerUrls, ...listedPeerUrls(config)])];
 }
 
 async function verdictNow(deps: SplitCheckDeps): Promise<StopVerdict | null> {
-  const clusters = await orAborted(listedClusters(deps), deps.replica.stopping).catch(() => []);
-  const verdict = verdictOn.listedClusters(deps.config, clusters);
-  return verdict.action === 'stop' && hasAlwaysBeenAlone(deps) ? verdict : null;
+  const asking = hasHadPeers(deps) ? askFormerPeers(deps) : askListedPeers(deps);
+  const verdict = await orAborted(asking, deps.replica.stopping).catch(() => null);
+  return verdict?.action === 'stop' && mayBeSplit(deps) ? verdict : null;
 }
 
-async function listedClusters({ config, peers, joiner }: SplitCheckDeps) {
-  const listAt = ({ url }: { url: string }): Promise<readonly ListedCluster[]> =>
-    peers.members(url, TIMEOUT_MS).then(
-      ({ members }) => [{ url, members }],
-      () => [],
-    );
-  const lists = [...listedPeers(config).map(listAt), joiner?.listedClusters(TIMEOUT_MS) ?? []];
-  return (await Promise.all(lists)).flat();
+async function askListedPeers({ config, peers, joiner }: SplitCheckDeps) {
+  const lists = await Promise.all([
+    listsAt(peers, listedPeerUrls(config)),
+    joiner?.listedClusters(TIMEOUT_MS) ?? [],
+  ]);
+  return verdictOn.listedClusters(config, lists.flat());
+}
+
+async function askFormerPeers(deps: SplitCheckDeps) {
+  const { config, peers, replica } = deps;
+  const lists = await listsAt(peers, formerPeerUrls(deps));
+  const own = lists.filter(({ clusterId }) => clusterId === replica.clusterId);
+  return verdictOn.listsAfterForce(config, own, replica.memberId);
+}
+
+function listsAt(peers: SplitCheckDeps['peers'], urls: readonly string[]) {
+  return memberListsAt(urls, (url) => peers.members(url, TIMEOUT_MS));
 }

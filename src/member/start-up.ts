@@ -1,12 +1,13 @@
 /**
  * The checks and log lines with which etcd starts, before it opens its listeners: it determines
  * whether the data directory is empty or belongs to a member or a v2 proxy, and it validates the
- * settings a second time. Nothing is written to disk, and the `member/` subdirectory is not read.
+ * settings a second time. Nothing is written to disk, and no file is read.
  */
 
-import { readdirSync } from 'node:fs';
+import { existsSync, globSync, readdirSync } from 'node:fs';
 import type { Settings } from '../config/flags.ts';
 import { writeNotes } from '../config/note.ts';
+import { effective } from '../config/start.ts';
 import { validate } from '../config/validate.ts';
 import type { Log } from '../log/log.ts';
 
@@ -29,6 +30,12 @@ export function announceStart(config: Settings, log: Log): void {
   }
   // etcd validates its settings again at this point, and so logs the warnings twice.
   writeNotes(validate(config).notes, { byDefault: log, configured: log });
+}
+
+/** A failed first start can leave a backend, and `--wal-dir` may be right while `--data-dir` is not. */
+export function hasData(config: Settings): boolean {
+  const { snapDir, walDir } = effective(config);
+  return existsSync(snapDir) && globSync('*.wal', { cwd: walDir }).length > 0;
 }
 
 function dirTypeOf(dataDir: string, log: Log): DirType {

@@ -39,6 +39,7 @@ export interface StorageOptions
       | 'start'
       | 'connect'
       | 'membersAt'
+      | 'isInMemory'
       | 'auth'
       | 'v2'
       | 'checkpointSizes'

@@ -1,12 +1,11 @@
 /** What a replica needs from its owner, and the events that it reports. */
 
-import type { ClusterId, Index, MemberId, Term } from '../base/types.ts';
+import type { Index, MemberId, Term } from '../base/types.ts';
 import type { Entry, Message } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import type { GiveWayReason, Role } from '../raft/raft.ts';
 import type { WalObserver } from '../wal/wal.ts';
 import type { CompactionObserver } from './apply/compaction-runner.ts';
-import type { Member } from './apply/members.ts';
 import type { Applied } from './apply/state-machine.ts';
 import type { BootstrapOptions, Bootstrapped } from './bootstrap/bootstrap.ts';
 import type { DurabilityObserver } from './durability.ts';
@@ -65,14 +64,6 @@ export interface ReplicaOptions extends Omit<BootstrapOptions, 'rows'> {
     ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>,
     onRemote: (id: MemberId, peerUrls: readonly string[]) => void,
   ) => Peers;
-  /**
-   * Fetches the member list from the peer at `url`. A member with an empty log uses it to find out
-   * whether it has run before and lost its WAL (`wal-guard.ts`). If omitted, that check is skipped.
-   */
-  readonly membersAt?: (
-    url: string,
-    timeoutMs: number,
-  ) => Promise<{ readonly clusterId: ClusterId; readonly members: readonly Member[] }>;
   /**
    * Called when a disk error, a lost WAL or a bug stops the replica. The code that opened the
    * replica must then close it.

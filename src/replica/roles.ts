@@ -174,6 +174,8 @@ export interface ReplicaPeers extends ReplicaStatus {
   readonly peers: Peers;
   /** The peer addresses that a joining member uses until it has applied the membership entries. */
   readonly remotes: readonly PeerAddress[];
+  /** The peer URLs of the members that this start has left behind, if it was forced. */
+  readonly formerPeerUrls: readonly string[];
   /**
    * The part of the replica that protects the cluster from a member whose data is lost, or comes
    * from another cluster with the same IDs. The code that compares this member with its peers reads

@@ -1,6 +1,6 @@
 /**
  * `check-conf`: whether this release accepts a member's settings and TLS files. The packages run
- * it before they restart a member. It opens no port and no data directory, and writes no file.
+ * it before they restart a member. It opens no port and no database, and writes no file.
  */
 
 import { existsSync, readFileSync } from 'node:fs';
@@ -15,6 +15,7 @@ import { compactionOf, effective, listenerProblem } from '../../config/start.ts'
 import { splitUrl } from '../../config/url.ts';
 import { silentLog } from '../../log/log.ts';
 import { openSecurity } from '../../member/security.ts';
+import { hasData } from '../../member/start-up.ts';
 import { certificatesIn } from '../../tls/trust.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { int } from '../commands/flags.ts';
@@ -60,7 +61,7 @@ function settingsOfProcess(pid: string): Settings {
 function settingsOf(args: readonly string[], env: NodeJS.ProcessEnv): Settings {
   const replaced = replacedBytesError(args, env);
   if (replaced !== null) throw new Error(replaced);
-  const parsed = parseCommandLine(args, env, loadConfigText);
+  const parsed = parseCommandLine(args, env, loadConfigText, { hasData });
   if (parsed.kind === 'run') return parsed.config;
   const last = parsed.kind === 'fail' ? parsed.notes.at(-1) : undefined;
   const logged = last?.fields['error'] ?? `${last?.msg} ${JSON.stringify(last?.fields)}`;

@@ -9,10 +9,10 @@
  */
 
 import { type Clock, pause } from '../../base/ports.ts';
-import { isQuorum } from '../../cluster/quorum.ts';
 import type { PeerMembers } from '../../peer/client.ts';
 import type { Call } from '../../peer/headers.ts';
 import type { Member } from '../../replica/apply/members.ts';
+import { isQuorum } from '../../replica/apply/quorum.ts';
 import { describe, NotYet, type RoundDeps } from './rounds.ts';
 
 /**

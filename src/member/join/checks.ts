@@ -7,11 +7,11 @@
 import { pause } from '../../base/ports.ts';
 import { hexId, type MemberId } from '../../base/types.ts';
 import { ClientError } from '../../client/errors.ts';
-import { isQuorum } from '../../cluster/quorum.ts';
 import type { Settings } from '../../config/flags.ts';
 import { initialClusterUrls } from '../../config/start.ts';
 import type { PeerRequests } from '../../peer/client.ts';
 import type { Member } from '../../replica/apply/members.ts';
+import { isQuorum } from '../../replica/apply/quorum.ts';
 import { BootstrapError } from '../../replica/bootstrap/bootstrap.ts';
 import { verdictOn } from '../../replica/data-loss/policy.ts';
 import type { ReplicaPeers, ReplicaStatus } from '../../replica/roles.ts';

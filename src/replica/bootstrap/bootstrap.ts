@@ -36,8 +36,10 @@ import type { StateMachine } from '../apply/state-machine.ts';
 import { clearMarker, type Marker, readMarkers, setMarker } from '../data-loss/markers.ts';
 import { listsOthers, lostWalError, verdictOn } from '../data-loss/policy.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
+import { checkBeforeForce, type ForceCheckOptions } from './force-check.ts';
 import { type Forced, forceSingleMember, hasStartedPeer } from './force-new-cluster.ts';
 import { bootstrapLog, type NewCluster } from './new-cluster.ts';
+import { checkRestoredWal } from './restored-wal.ts';
 
 export { BootstrapError } from './bootstrap-error.ts';
 export {
@@ -68,8 +70,7 @@ export type Start =
       readonly hasLostWal?: boolean;
     };
 
-export interface BootstrapOptions extends StateOptions {
-  readonly disk: Disk;
+export interface BootstrapOptions extends StateOptions, Omit<ForceCheckOptions, 'config'> {
   readonly engine: Engine;
   readonly rows: StagedRows;
   /** Set if the member was started with `--force-new-cluster`, and is opened again after a repair. */
@@ -97,6 +98,8 @@ export interface Bootstrapped {
   readonly repaired: Recovered['repaired'];
   /** Set if this start applied `--force-new-cluster`. */
   readonly forced: Forced | null;
+  /** The peer URLs of the members that this start has left behind, if it was forced. */
+  readonly formerPeerUrls: readonly string[];
   /** Whether this start ignored `--force-new-cluster`, because it is left from an earlier one. */
   readonly isForceLeftOn: boolean;
   /** Whether this member's data was restored from a backup, or forced to be the cluster's. */
@@ -163,6 +166,7 @@ async function assemble(
   index: KeyIndex | null,
 ): Promise<Bootstrapped> {
   const { config } = options;
+  await checkRestoredWal(options, options.rows, recovered);
   checkPosition(positionOf(options.rows).index, recovered, effective(config).walDir);
   const state = await openState(options, options.rows, index);
   const problem = clusterVersionProblem(state.clusterVersion);
@@ -174,10 +178,13 @@ async function assemble(
   const isForceLeftOn = asksForce && found.includes('forced') && hasStartedPeer(state, recovered);
   // A restore writes a snapshot record at the end of the bootstrap entries.
   const isJustRestored = recovered.snapshot.index > 0 && state.appliedTerm === BOOTSTRAP_TERM;
-  const { log, forced } =
-    asksForce && !isForceLeftOn
-      ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
-      : { log: recovered, forced: null };
+  const forces = asksForce && !isForceLeftOn;
+  const formerPeerUrls = forces
+    ? await checkBeforeForce(options, recovered.metadata, state.members.list(), found)
+    : [];
+  const { log, forced } = forces
+    ? await forceSingleMember(target, recovered, config.initialAdvertisePeerUrls)
+    : { log: recovered, forced: null };
   const markers = await updateMarkers(options, found, { start, forced, isJustRestored });
   const { appliedIndex: applied, confState } = state;
   const raft = restoreRaft(options, memberId, { ...log, confState, applied }, markers);
@@ -197,6 +204,7 @@ async function assemble(
     remotes: start?.kind === 'existing' ? start.remotes : [],
     repaired: log.repaired,
     forced,
+    formerPeerUrls,
     isForceLeftOn,
     isRestored: markers.includes('restored'),
     isUncompared,
@@ -222,6 +230,9 @@ async function updateMarkers(
     // caught up.
     if (start !== null) return marker !== 'wal-lost';
     if (marker === 'forced') return !config.forceNewCluster && options.wasForced !== true;
+    if (marker === 'force-refused') return true;
+    // The setting that made two members rivals is usually still there at the next start.
+    if (marker === 'rival') return false;
     // By a forced start, the operator has declared this member's data to be the cluster's.
     if (forced !== null) return marker !== 'restored';
     return marker === 'split' && !listsOthers(config);
@@ -311,6 +322,7 @@ async function recover(
   const position = positionOf(options.rows);
   if (!(await Wal.exists(disk, walDir))) {
     if (position.index === 0) return null;
+    await checkRestoredWal(options, options.rows, null);
     throw lostWalError(
       walDir,
       `it has no segments, but the database is at index ${position.index}`,

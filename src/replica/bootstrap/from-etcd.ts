@@ -27,6 +27,7 @@ import { Members, parseMembershipStore } from '../apply/members.ts';
 import { ambiguousEntry } from '../apply/older-rules.ts';
 import { positionRows, storedNumber, storedText } from '../apply/position.ts';
 import type { V2Backend, V2State } from '../apply/v2-port.ts';
+import { checkRestoredWal } from './restored-wal.ts';
 
 /**
  * Adds the applied term, Raft's configuration, the correct members and the v2 store to the rows
@@ -43,6 +44,7 @@ export async function completeImport(
   const version = storedText((key) => rows.get(key), clusterVersionRow);
   const problem = clusterVersionProblem(version);
   if (problem !== null) throw new Error(problem);
+  await checkRestoredWal({ disk, config }, rows, log);
   const { index, term } = positionIn(rows, log);
   const snapshot = await readSnapshot(disk, config, log.snapshot);
   const table = await Members.open(rows, { learnersMax: config.maxLearners });

@@ -43,6 +43,13 @@ const MARKERS = [
   'split',
   /** The previous start had `--force-new-cluster`, which must not remove those that joined since. */
   'forced',
+  /**
+   * `--force-new-cluster` was refused, because the cluster ran. A service manager repeats the start,
+   * which must not succeed when the peers happen to be down. A start without the setting clears it.
+   */
+  'force-refused',
+  /** This member and another were both forced to be the cluster. The operator must choose one. */
+  'rival',
   /** The data was restored, or forced to be the cluster's. Clients may have seen later revisions. */
   'restored',
 ] as const;

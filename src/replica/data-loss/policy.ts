@@ -6,9 +6,9 @@
  *
  * `verdictOn` has one function for each kind of evidence, which returns what the member must do
  * (the *verdict*). It does no I/O. The evidence comes from `bootstrap.ts` (the data directory),
- * from `cluster/first-start.ts` and `wal-guard.ts` (the peers' member lists and messages), and from
- * `background/data-check.ts` (hashes of the peers' keys). docs/internals/raft.md has the reasons and the
- * limits.
+ * from `cluster/first-start.ts`, `force-check.ts` and `wal-guard.ts` (the peers' member lists and
+ * messages), and from `background/data-check.ts` (hashes of the peers' keys).
+ * docs/internals/raft.md has the reasons and the limits.
  */
 
 import { type ClusterId, hexId, type Index, type MemberId } from '../../base/types.ts';
@@ -17,6 +17,7 @@ import { gateEnabled } from '../../config/kinds.ts';
 import { effective, listedPeers } from '../../config/start.ts';
 import { WalCorruptError } from '../../wal/segment.ts';
 import type { Member } from '../apply/members.ts';
+import { isQuorum } from '../apply/quorum.ts';
 import {
   BootstrapError,
   DisputedError,
@@ -74,6 +75,8 @@ export const verdictOn = {
       if (found.includes('diverged')) return diverged(finding, OTHER_HISTORY);
       if (found.includes('split') && listsOthers(config))
         return split(config, 'an earlier start found that a listed peer runs');
+      if (found.includes('rival'))
+        return rival(config, 'an earlier start found that another member');
     }
     return { action: found.includes('wal-lost') ? 'recover' : 'continue' };
   },
@@ -132,6 +135,46 @@ export const verdictOn = {
       return started.length > 0 && !started.some((one) => isSelf(config, one, members));
     });
     return other ? split(config, `the listed peer ${other.url} runs`) : { action: 'continue' };
+  },
+
+  /**
+   * Decides whether `--force-new-cluster` may apply. `lists` are the responses of the members of
+   * this member's cluster. It may not if they are a quorum by the list of any of them.
+   */
+  listsBeforeForce(
+    config: Settings,
+    found: readonly Marker[],
+    lists: readonly ListedCluster[],
+    self: MemberId,
+  ): Verdict<'continue'> | StopVerdict {
+    // An emptied member responds too, but knows of no member that has run.
+    const withData = lists.filter(({ members }) => members.some(hasStarted));
+    const responds = ({ id, peerUrls }: Member): boolean =>
+      id !== self && withData.some(({ url }) => peerUrls.includes(url));
+    for (const { members } of withData) {
+      const running = members.filter(responds);
+      if (!isQuorum(running, members)) continue;
+      const names = running.map(({ name }) => name).join(', ');
+      return forceRefused(config, `the cluster still has a quorum (${names})`);
+    }
+    return found.includes('force-refused')
+      ? forceRefused(config, 'the cluster had a quorum at an earlier start with it')
+      : { action: 'continue' };
+  },
+
+  /**
+   * Decides whether a forced member may serve. `lists` are the responses of former members of its
+   * cluster. It may not if one of them is alone too, and so was forced at the same time.
+   */
+  listsAfterForce(
+    config: Settings,
+    lists: readonly ListedCluster[],
+    self: MemberId,
+  ): Verdict<'continue'> | StopVerdict {
+    const other = lists.find(
+      ({ members: [first, ...rest] }) => first && first.id !== self && rest.length === 0,
+    );
+    return other ? rival(config, `the member at ${other.url}`) : { action: 'continue' };
   },
 
   /**
@@ -295,6 +338,28 @@ function split(config: Settings, finding: string): StopVerdict {
       'out of --initial-cluster and --ext-join, and delete that file',
   );
   return { action: 'stop', error, marker: 'split' };
+}
+
+function forceRefused(config: Settings, finding: string): StopVerdict {
+  const error = new BootstrapError(
+    `--force-new-cluster is refused, because ${finding}, whose later writes would be lost; ` +
+      'nothing was deleted. Start this member without that setting, or replace it ' +
+      `${BY_HAND}. To give that cluster up, stop its members, delete ` +
+      `${effective(config).memberDir}/force-refused, and start this member again. To make a ` +
+      'separate cluster of its data, run etcdutl snapshot restore on its data directory',
+  );
+  return { action: 'stop', error, marker: 'force-refused' };
+}
+
+function rival(config: Settings, who: string): StopVerdict {
+  const error = new BootstrapError(
+    `this member was started with --force-new-cluster, and ${who} runs the same cluster alone ` +
+      'too; nothing was deleted. Only one member may get that setting. To keep the keys of ' +
+      `another, move ${config.dataDir} away, and ${JOIN}. To keep this member's keys, stop the ` +
+      `others, delete ${effective(config).memberDir}/rival, start this member, and add the ` +
+      'others with empty data directories',
+  );
+  return { action: 'stop', error, marker: 'rival' };
 }
 
 /**

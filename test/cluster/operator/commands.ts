@@ -40,6 +40,8 @@ export type Command =
   | { readonly do: 'etcdutl'; readonly name: string; readonly args: readonly string[] }
   /** From here on, only the writes that a backup or a survivor has, or none, must be kept. */
   | { readonly do: 'keep'; readonly backup?: string; readonly survivor?: string }
+  /** A member is forced while its peers have no quorum, so the writes that it lacks may be lost. */
+  | { readonly do: 'risk'; readonly name: string }
   | { readonly do: 'lock'; readonly url: string }
   /** Writes the configuration file of a member that runs. */
   | { readonly do: 'edit'; readonly name: string; readonly settings: Settings }
@@ -105,6 +107,8 @@ export function textOf(command: Command): string {
       const source = command.backup ?? command.survivor;
       return `# ${source === undefined ? 'No write' : `Each write that ${source} has`} must be kept.`;
     }
+    case 'risk':
+      return `# No quorum runs, so a write that ${command.name} lacks may be lost.`;
     case 'lock':
       return `$ etcdctl --endpoints=${command.url} lock lock &`;
     case 'edit':

@@ -15,6 +15,8 @@ export class Ledger {
   lease: string | null = null;
   acknowledged = 0;
   #writes: number[] = [];
+  /** The writes with which the present cluster began. */
+  #kept: readonly number[] = [];
   #discarded: Promised['discarded'] = [];
   #sent = 0;
   /** For each member, the writes that it is known to have. */
@@ -53,6 +55,12 @@ export class Ledger {
     this.#keep({ ...this.promised, writes: this.#reachedBy(member) });
   }
 
+  /** The member may become the only survivor, so the writes that it may lack are no longer promised. */
+  risk(member: string): void {
+    const reached = this.#reached.get(member) ?? this.#kept;
+    this.#writes = this.#writes.filter((number) => reached.includes(number));
+  }
+
   keepNothing(): void {
     this.#keep({ writes: [], lease: null, discarded: [[0, this.#sent]] });
   }
@@ -63,6 +71,7 @@ export class Ledger {
 
   #keep({ writes, lease, discarded }: Promised): void {
     this.#writes = [...writes];
+    this.#kept = writes;
     this.lease = lease;
     this.#discarded = discarded;
     this.#reached.clear();

@@ -157,6 +157,8 @@ class Run {
         if (command.backup !== undefined) return ledger.keepBackup(command.backup);
         if (command.survivor !== undefined) return ledger.keepSurvivor(command.survivor);
         return ledger.keepNothing();
+      case 'risk':
+        return ledger.risk(command.name);
       case 'lock':
         return this.#until('taking the lock', () => this.#client.lock(command.url));
       case 'check':

@@ -61,6 +61,8 @@ export class Site {
   #mistake: Mistake | undefined;
   #firstStarted: Member | undefined;
   #tokens = 0;
+  /** The names of the members that have been started, and not stopped since. */
+  readonly #running = new Set<string>();
 
   constructor(traits: Traits, manual: Manual) {
     this.traits = traits;
@@ -196,7 +198,15 @@ export class Site {
     const isHit = member === this.#firstStarted || this.chance('the mistake is on all', 50);
     const mistaken = isHit && role !== 'unrelated' ? mistakenStart(this.#mistake, sound) : null;
     this.hasErred ||= mistaken !== null;
+    const isForced = mistaken?.settings['force-new-cluster'] === true;
+    if (isForced && !this.#hasQuorumWithout(member)) this.run({ do: 'risk', name: member.name });
     this.run(mistaken === null ? sound : { ...mistaken, corrected: sound });
+    this.#running.add(directory);
+  }
+
+  #hasQuorumWithout(member: Member): boolean {
+    const running = this.othersOf(member).filter(({ name }) => this.#running.has(name));
+    return 2 * running.length > this.members.length;
   }
 
   editFile(member: Member): void {
@@ -226,7 +236,9 @@ export class Site {
   }
 
   stop(members: readonly Member[], signal = this.signal): void {
-    this.run({ do: 'stop', names: members.map(({ name }) => name), signal });
+    const names = members.map(({ name }) => name);
+    for (const name of names) this.#running.delete(name);
+    this.run({ do: 'stop', names, signal });
   }
 
   get signal(): NodeJS.Signals {

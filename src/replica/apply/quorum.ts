@@ -3,7 +3,7 @@
  * confirm linearizable reads without the other members.
  */
 
-import type { Member } from '../replica/apply/members.ts';
+import type { Member } from './members.ts';
 
 /**
  * Whether the members in `some` include a majority of the voters in `all`. Learners do not count.

@@ -1,0 +1,41 @@
+/**
+ * A restore writes a backend and a WAL. If the member reads its WAL from another directory, it finds
+ * the one from before the restore, whose entries would silently bring back the discarded writes.
+ */
+
+import { bucketRange, buckets, clusterVersionRow } from '../../base/buckets.ts';
+import type { Disk, Rows } from '../../base/ports.ts';
+import type { Settings } from '../../config/flags.ts';
+import { effective } from '../../config/start.ts';
+import { BOOTSTRAP_TERM } from '../../raft/recovery.ts';
+import type { RecoveredLog } from '../../wal/recover.ts';
+import { storedPosition } from '../apply/position.ts';
+import { hasMarker } from '../data-loss/markers.ts';
+import { BootstrapError } from './bootstrap-error.ts';
+
+/** Throws if the backend has not run since a restore, and `log` is not the WAL of that restore. */
+export async function checkRestoredWal(
+  directory: { readonly disk: Disk; readonly config: Settings },
+  rows: Rows,
+  log: Pick<RecoveredLog, 'snapshot' | 'entries'> | null,
+): Promise<void> {
+  const { index, term } = storedPosition((key) => rows.get(key));
+  if (term !== BOOTSTRAP_TERM) return;
+  if (log?.snapshot.index === index && log.entries.length === 0) return;
+  // The first start writes this marker before it adds to the WAL.
+  if (await hasMarker(directory, 'restored')) return;
+  if (!(await isFromBackup(rows))) return;
+  const { dataDir } = directory.config;
+  const { walDir } = effective(directory.config);
+  const found = log === null ? 'has no WAL' : 'has a WAL from before that, which would undo it';
+  throw new BootstrapError(
+    `${dataDir} was restored from a backup, but ${walDir} ${found}; nothing was deleted. Move ` +
+      'both directories away, and restore again with the same --wal-dir as this member has, if any',
+  );
+}
+
+/** The bootstrap entries write neither a cluster version nor keys. */
+async function isFromBackup(rows: Rows): Promise<boolean> {
+  if (rows.get(clusterVersionRow) !== null) return true;
+  return (await rows.scan({ ...bucketRange(buckets.key), limit: 1 })).length > 0;
+}
