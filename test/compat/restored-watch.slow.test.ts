@@ -10,6 +10,8 @@ import { ProcessCluster } from '../support/process-cluster.ts';
 import { Program } from '../support/program.ts';
 import type { Server } from '../support/server.ts';
 import { testServer } from '../support/test-server.ts';
+import { eventually } from '../support/until.ts';
+import { watchOverGrpc } from '../support/watch-streams.ts';
 
 const ours = (name: string) => [process.execPath, `dist/${name}.js`];
 const run = ([file = '', ...args]: readonly string[]) => promisify(execFile)(file, args);
@@ -56,11 +58,63 @@ it.each(["Go's", 'our'])(
   },
 );
 
-it("the watch by which Go's grpc-proxy follows the leader stays open on a restored member", async () => {
-  const member = await testServer();
-  await member.start();
+it.each([
+  ['its log', []],
+  ['a snapshot', ['--snapshot-count=5', '--snapshot-catchup-entries=1']],
+])(
+  'is told to list again after a forced start, also by a member that rejoined from %s',
+  async (source, flags) => {
+    await using cluster = await ProcessCluster.of(await freeAddresses(3)).start();
+    const [survivor, second, third] = cluster.members as [Server, Server, Server];
+    await survivor.stop();
+    await cluster.leader();
+    for (let i = 0; i < WRITES; i++) await gatewayPut(second, 'k');
+    await Promise.all([second.kill(), third.kill()]);
+    await survivor.start(['--force-new-cluster', ...flags]);
+    for (let i = 0; i < 10; i++) await gatewayPut(survivor, 'k');
+    await second.wipe();
+    await second.start([`--ext-join=${survivor.url}`]);
+    const metrics = await (await fetch(`${second.url}/metrics`)).text();
+    expect(/^etcd_network_snapshot_receive_success\S* [1-9]/m.test(metrics)).toBe(
+      source === 'a snapshot',
+    );
+
+    const watch = ({ url }: Server, startRevision: number) =>
+      watchOverGrpc(url, { from: 'k', to: '', startRevision });
+    async function expectTold(member: Server, nextRevision: number): Promise<void> {
+      const [next, ahead] = [await watch(member, nextRevision), await watch(member, WRITES + 2)];
+      await expect.poll(() => ahead.ended, { timeout: 10_000 }).toBe('compacted');
+      await gatewayPut(member, 'k');
+      await eventually(() => next.events.length > 0 || next.ended !== null);
+      expect(next).toMatchObject({ ended: null, events: [{ revision: nextRevision }] });
+    }
+    await expectTold(survivor, 12);
+    await expectTold(second, 13);
+    await second.kill();
+    await second.start();
+    await expectTold(second, 14);
+  },
+);
+
+it('waits for its revision in a cluster that has never lost a member', async () => {
+  await using cluster = ProcessCluster.of(await freeAddresses(2));
+  const [first, second] = cluster.members as [Server, Server];
+  await first.start([`--initial-cluster=${initialClusterOf([first])}`]);
+  await second.start([`--ext-join=${first.url}`, '--watch-progress-notify-interval=200ms']);
+  const ahead = await watchOverGrpc(second.url, { from: 'k', to: '', startRevision: WRITES });
+  // The member has had time to judge that watch once it has sent another one its progress twice.
+  const other = await watchOverGrpc(second.url, { from: 'k', to: '', progressNotify: true });
+  await eventually(() => other.responses > 2);
+  for (let i = 1; i < WRITES; i++) await gatewayPut(first, 'k');
+  await eventually(() => ahead.events.length > 0 || ahead.ended !== null);
+  expect(ahead).toMatchObject({ ended: null, events: [{ revision: WRITES }] });
+});
+
+/** Saves a backup, and restarts the member from it after `meanwhile`. */
+async function restoreAfter(member: Server, meanwhile?: () => Promise<void>): Promise<void> {
   const backup = `${member.dataDir}.db`;
   await run([...ours('etcdctl'), `--endpoints=${member.url}`, 'snapshot', 'save', backup]);
+  await meanwhile?.();
   await member.kill();
   await member.wipe();
   await run([
@@ -69,6 +123,12 @@ it("the watch by which Go's grpc-proxy follows the leader stays open on a restor
     `--initial-advertise-peer-urls=${member.peerUrl}`,
   ]);
   await member.start();
+}
+
+it("the watch by which Go's grpc-proxy follows the leader stays open on a restored member", async () => {
+  const member = await testServer();
+  await member.start();
+  await restoreAfter(member);
   const proxy = new Program([
     ...[await referenceProgram('etcd'), 'grpc-proxy', 'start', `--endpoints=${member.endpoint}`],
     ...[`--listen-addr=${new URL(await freeUrl()).host}`, `--data-dir=${member.dataDir}.proxy`],

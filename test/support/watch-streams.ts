@@ -22,6 +22,7 @@ export interface WatchOptions {
   readonly startRevision?: number;
   readonly prevKv?: boolean;
   readonly fragment?: boolean;
+  readonly progressNotify?: boolean;
 }
 
 export interface SeenEvent {
@@ -45,6 +46,7 @@ export class SeenWatch {
   /** The revision of the `created` response. */
   createdAt = 0;
   compactRevision = 0;
+  responses = 0;
   fragments = 0;
   /** Why the watch is over, or null while it is open. */
   ended: string | null = null;
@@ -85,6 +87,7 @@ export class SeenWatch {
     let unfinished: SeenEvent[] = [];
     for await (const { revision, events, canceled, compactRevision, fragment } of responses) {
       this.createdAt ||= revision;
+      this.responses++;
       this.compactRevision = compactRevision;
       unfinished = unfinished.concat(events);
       if (fragment) this.fragments++;

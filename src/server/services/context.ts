@@ -26,7 +26,7 @@ export interface ServiceContext extends RuntimePorts {
   readonly space: Space;
   readonly access: Access;
   readonly responses: ResponseMemory;
-  /** Whether clients may have seen revisions that a restore has discarded. */
+  /** Whether clients may have seen revisions that a restore or a forced start has discarded. */
   readonly isRestored?: (() => boolean) | undefined;
   readonly orderPolicy?: OrderPolicy | undefined;
   readonly observation: {

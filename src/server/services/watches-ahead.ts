@@ -1,6 +1,6 @@
 /**
- * Cancels the watches that start beyond the revision of a restored store. Their clients have seen
- * revisions that the restore has discarded, and would wait in silence with a cache that is wrong.
+ * Cancels the watches that start beyond the revision of a store that may have gone back. Their
+ * clients have seen discarded revisions, and would wait in silence with a cache that is wrong.
  * The response is that of a compaction, after which clients list again.
  *
  * A watch can also be ahead because this member lags, so it is judged only after a read barrier.
