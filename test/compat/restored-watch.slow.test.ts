@@ -8,6 +8,7 @@ import { freeAddresses, freeUrl, initialClusterOf } from '../support/member-flag
 import { gatewayPut } from '../support/post.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
 import { Program } from '../support/program.ts';
+import { startProxy } from '../support/proxies.ts';
 import type { Server } from '../support/server.ts';
 import { testServer } from '../support/test-server.ts';
 import { eventually } from '../support/until.ts';
@@ -124,6 +125,23 @@ async function restoreAfter(member: Server, meanwhile?: () => Promise<void>): Pr
   ]);
   await member.start();
 }
+
+it('is told to list again through our grpc-proxy, which has run during the restore', async () => {
+  const member = await testServer();
+  await member.start();
+  await using proxy = await startProxy('grpc-proxy', `--endpoints=${member.url}`);
+  const watch = (startRevision: number) =>
+    watchOverGrpc(proxy.url, { from: 'k', to: '', startRevision });
+  const staying = await watch(0);
+  await restoreAfter(member, async () => {
+    for (let i = 0; i < WRITES; i++) await gatewayPut(member, 'k');
+    await eventually(() => staying.events.length === WRITES);
+  });
+  // The member cancels the proxy's watch, unless the proxy notices the rollback first.
+  await expect.poll(() => staying.ended, { timeout: 10_000 }).toMatch(/compacted|gRPC status 14/);
+  const resumed = await watch(WRITES + 2);
+  await expect.poll(() => resumed.ended, { timeout: 10_000 }).toBe('compacted');
+});
 
 it("the watch by which Go's grpc-proxy follows the leader stays open on a restored member", async () => {
   const member = await testServer();

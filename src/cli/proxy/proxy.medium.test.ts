@@ -123,6 +123,18 @@ describe('grpc-proxy', () => {
       expect((await stream.next()).value).toMatchObject(expected);
   });
 
+  it("responds to a progress request while another client's watch starts at a future revision", async () => {
+    const { client, direct } = await setUp('grpc-proxy');
+    await direct.put('a', '');
+    await client.rpc.watch([createRequest({ key: 'b', startRevision: 99 })]).next();
+    const stream = client.rpc.watch([
+      createRequest({ key: 'a' }),
+      { requestUnion: { case: 'progressRequest', value: {} } },
+    ]);
+    for (const expected of [{ created: true }, { watchId: -1, header: { revision: 2 } }])
+      expect((await stream.next()).value).toMatchObject(expected);
+  });
+
   it('detaches a client that stops reading from the shared watch, and lets it catch up later', async () => {
     const { client, direct, upstreamWatches } = await setUp('grpc-proxy');
     const slow = client.rpc.watch([createRequest({ key: 'a' })]);

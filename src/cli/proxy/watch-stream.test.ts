@@ -11,6 +11,8 @@ import { Code, type EtcdError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { contiguous, type Message } from '../../base/message.ts';
 import { keyFromText, NO_LEASE } from '../../base/types.ts';
+import { RevisionRollbackError } from '../../client/errors.ts';
+import type { WatchMessage } from '../../client/requester.ts';
 import { eventRevision, WATCH_DEFAULTS } from '../../client/watch/events.ts';
 import { NO_WATCH_ID, WatchMux } from '../../client/watch/watch-mux.ts';
 import {
@@ -43,7 +45,9 @@ function eventAt(modRevision: number): Uint8Array {
 
 interface MemberWatch {
   readonly mux: WatchMux;
-  readonly send: (fields: Partial<WatchResponse>) => void;
+  readonly send: (fields: Partial<WatchMessage>) => void;
+  readonly fail: (error: unknown) => void;
+  readonly reportsResume: boolean;
   next: number;
 }
 
@@ -51,6 +55,7 @@ interface MemberWatch {
 class Member {
   revision = 10;
   compacted = 0;
+  isRestored = false;
   readonly watches = new Set<MemberWatch>();
   readonly paused = new Set<WatchMux>();
 
@@ -66,6 +71,8 @@ class Member {
       const isRead = () => this.watches.has(watch) && !this.paused.has(watch.mux);
       if (watch.next < this.compacted)
         watch.send({ canceled: true, compactRevision: this.compacted });
+      else if (this.isRestored && watch.next > this.revision + 1)
+        watch.send({ canceled: true, compactRevision: this.revision });
       while (isRead() && watch.next <= this.revision)
         watch.send({ events: [eventAt(watch.next++)] });
     }
@@ -94,10 +101,12 @@ beforeEach(() => {
     this: WatchMux,
     { startRevision },
     sink,
+    { reportsResume = false } = {},
   ) {
     const send: MemberWatch['send'] = (fields) =>
       sink.message({ ...EMPTY, header: member.header, ...fields });
-    const watch = { mux: this, send, next: startRevision || member.revision + 1 };
+    const next = startRevision || member.revision + 1;
+    const watch = { mux: this, send, fail: sink.fail, reportsResume, next };
     member.watches.add(watch);
     queueMicrotask(() => send({ created: true }));
     return { cancel: () => void member.watches.delete(watch) } as never;
@@ -267,6 +276,80 @@ describe('a client', () => {
   });
 });
 
+describe('after a restore from revision 13 to 10, a watcher is told to list again', () => {
+  const TOLD = 'compacted at 10';
+  const restore = () => Object.assign(member, { revision: 10, isRestored: true });
+
+  it('if the member cancels its group before the proxy notices the rollback', async () => {
+    const staying = await open([0]);
+    await member.write(3);
+    restore();
+    const resumed = await open([14]);
+    await member.write(0);
+    expect([staying.seen(), resumed.seen()]).toEqual([[11, 12, 13, TOLD], [TOLD]]);
+    expect(member.watches.size).toBe(0);
+  });
+
+  it('if it resumes after the proxy has noticed the rollback', async () => {
+    const staying = await open([0]);
+    await member.write(3);
+    restore();
+    for (const { fail } of member.watches) fail(new RevisionRollbackError(13, 10));
+    expect(staying.call.end).toHaveBeenCalledWith(Code.UNAVAILABLE, expect.any(String));
+    const resumed = await open([14]);
+    await member.write(0);
+    expect([resumed.seen(), member.watches.size]).toEqual([[TOLD], 0]);
+  });
+
+  it('but not the others in its group, which start at or before the next revision', async () => {
+    restore();
+    const client = await open([10, 14, 11, 0]);
+    await member.write(0);
+    await member.write(1);
+    expect([0, 1, 2, 3].map(client.seen)).toEqual([[10, 11], [TOLD], [11], [11]]);
+    expect(member.watches.size).toBe(1);
+  });
+
+  it('if its group has had no event since the backup', async () => {
+    const early = await open([0]);
+    await member.write(0);
+    member.revision = 13;
+    const late = await open([0]);
+    restore();
+    for (const { send, reportsResume } of [...member.watches])
+      if (reportsResume) send({ resumedAfter: 10 });
+    await member.write(0);
+    expect([early.seen(), late.seen()]).toEqual([[], [TOLD]]);
+  });
+
+  it('if it was detached meanwhile', async () => {
+    const slow = await open([0]);
+    await member.write(2);
+    slow.fill();
+    await member.write(1);
+    stall();
+    restore();
+    await open([0]);
+    await slow.drain();
+    expect(slow.seen()).toEqual([11, 12, TOLD]);
+  });
+});
+
+describe('a watcher that is ahead of a member that was not restored', () => {
+  it('gets its events, and then needs only the shared watch', async () => {
+    const client = await open([0, 13]);
+    await member.write(0);
+    await member.write(3);
+    expect([client.seen(1), member.watches.size]).toEqual([[13], 1]);
+  });
+
+  it('leaves no watch at the member when its client leaves', async () => {
+    const client = await open([13]);
+    client.call.onCancel();
+    expect(member.watches.size).toBe(0);
+  });
+});
+
 describe.each([
   ['a token', 'token', LIMITS.proxyBacklogBytesMax],
   ['a backlog with room', undefined, LIMITS.proxyBacklogBytesMax],
@@ -391,7 +474,7 @@ it.each([
   'an upstream watch reads no more while it encodes a long response, and %s',
   async (_, cancels) => {
     Object.assign(limits, { txnEventsMax: 2 });
-    const receiver = { created() {}, events: vi.fn() };
+    const receiver = { events: vi.fn() };
     const mux = new WatchMux(upstream.connection);
     const watch = new UpstreamWatch(upstream, mux, { ...WATCH_DEFAULTS, key }, receiver as never);
     for (const { send } of member.watches) send({ events: [11, 12, 13].map(eventAt) });
