@@ -1,17 +1,21 @@
 // A setting that restricts access is in effect, or the member does not start.
 import { describe, expect, it } from 'vitest';
 import { parseCommandLine } from './command-line.ts';
+import { flagNames } from './flags.ts';
 import { configFromOptions } from './options.ts';
 
 interface Given {
   readonly flags?: string;
   readonly env?: Readonly<Record<string, string>>;
   readonly file?: string;
+  readonly isEmpty?: boolean;
 }
 
-function parse({ flags, env = {}, file }: Given) {
+function parse({ flags, env = {}, file, isEmpty }: Given) {
   const args = [...(flags?.split(' ') ?? []), ...(file ? ['--config-file=f.yml'] : [])];
-  return parseCommandLine(args, env, (path) => (path === 'f.yml' ? (file ?? '') : ''));
+  return parseCommandLine(args, env, (path) => (path === 'f.yml' ? (file ?? '') : ''), {
+    hasData: () => !isEmpty,
+  });
 }
 
 /** Returns the error that stops the start, or null. */
@@ -242,4 +246,67 @@ it('the options of an embedded member are checked too', () => {
     'needs --trusted-ca-file',
   );
   expect(() => configFromOptions({ autoTls: true, trustedCaFile: 'ca' })).toThrow('--auto-tls');
+});
+
+describe('a setting that finds the data or the cluster', () => {
+  const LIST = 'a=http://a:1,b=http://b:1';
+  const JOIN = 'http://b:2';
+
+  it.each<[Given, string]>([
+    [{ file: 'data_dir: d' }, 'data-dir'],
+    [{ file: 'data-dir:\ndatadir: d' }, 'data-dir'],
+    [{ file: 'data-dir: d\ndata-dir: ""' }, 'data-dir'],
+    [{ file: 'etcd: {data-dir: d}' }, 'data-dir'],
+    [{ file: 'name: a', flags: '--data-dir=d' }, 'data-dir'],
+    [{ file: 'name: a', env: { ETCD_DATA_DIR: 'd' } }, 'data-dir'],
+    [{ env: { ETCD_DATADIR: 'd' } }, '--data-dir'],
+    [{ file: `initial_cluster: ${LIST}` }, 'initial-cluster'],
+    [{ file: 'name: a', flags: `--initial-cluster=${LIST}` }, 'initial-cluster'],
+    [{ env: { ETCD_INITAL_CLUSTER: LIST } }, '--initial-cluster'],
+    [
+      { file: `initialCluster: ${LIST}\next-join: [${JOIN}]\next-join-may-found: true` },
+      'initial-cluster',
+    ],
+    [{ file: 'discovery_srv: example.com' }, 'discovery-srv'],
+    [{ file: `discovery-endpoints: [${JOIN}]` }, 'discovery-config.client.endpoints'],
+    [{ file: `ext_join: [${JOIN}]` }, 'ext-join'],
+    [{ env: { ETCD_EXTJOIN: JOIN } }, '--ext-join'],
+  ])('stops only an empty member if it is ignored as in %j', (given, place) => {
+    expect(errorOf({ ...given, isEmpty: true })).toContain(`set it only as ${place} `);
+    expect(errorOf(given)).toBeNull();
+  });
+
+  it.each<Given>([
+    { file: 'data-dir: d', env: { ETCD_DATA_DIR: 'of-the-image' } },
+    { flags: '--data-dir=d', env: { ETCD_DATADIR: 'of-a-script' } },
+    { file: 'name: a\ndata_dir: a.etcd' },
+    { file: 'name: a', env: { ETCD_DATA_DIR: '' } },
+    { file: `initial-cluster: ${LIST}`, env: { ETCD_INITIAL_CLUSTER: `${LIST},c=http://c:1` } },
+    { file: 'name: a', env: { ETCD_INITIAL_CLUSTER: 'a=http://a:1' } },
+    { file: `initial_cluster: ${LIST}\ndiscovery-srv: example.com` },
+    { file: `initial_cluster: ${LIST}\next-join: [${JOIN}]` },
+    { file: `discovery_srv: example.com\ninitial-cluster: ${LIST}` },
+    { file: `ext-join: [${JOIN}]`, env: { ETCD_EXT_JOIN: 'http://c:2' } },
+    { file: 'initial_cluster_token: t\ninitial_cluster_state: new' },
+    { env: { ETCD_INITIAL_CLUSTER_SIZE: '3', ETCD_DATA: 'd', ETCD_SERVICE_HOST: 'a' } },
+  ])('does not stop an empty member with %j', (given) => {
+    expect(errorOf({ ...given, isEmpty: true })).toBeNull();
+  });
+});
+
+it.each(['ext-backup-retension: 0', 'ext_backup_interval: 1m'])(
+  '%j stops the start if backups are on',
+  (line) => {
+    expect(errorOf({ file: `ext-backup-dir: b\n${line}` })).toMatch(/line 2: .* is misspelled/);
+    expect(errorOf({ file: line })).toBeNull();
+  },
+);
+
+it('every misspelled setting of backups and the audit log stops the start', () => {
+  const names = flagNames.filter((name) => /^ext-(backup|audit)/.test(name));
+  expect(names.length).toBeGreaterThan(3);
+  for (const name of names) {
+    const file = `ext-backup-dir: b\n${name.replaceAll('-', '_')}: 7s`;
+    expect(errorOf({ file })).toContain(`set it only as ${name} `);
+  }
 });

@@ -2,8 +2,9 @@
 import { describe, it, vi } from 'vitest';
 import { builtRelease } from '../../support/releases.mjs';
 import { failureOf, judge } from './judge.ts';
+import { MISTAKES } from './mistakes.ts';
 import { GO, OLD_MANUAL, productOf } from './products.ts';
-import { REUSED_HOST, SECOND_RECOVERY } from './seeds.ts';
+import { MISTAKEN, REUSED_HOST, SECOND_RECOVERY } from './seeds.ts';
 import { sequenceOf } from './sequence.ts';
 
 const PATIENT = { timeout: 1_200_000 };
@@ -26,5 +27,17 @@ describe.concurrent('in sound mode', PATIENT, () => {
     const { kind, finding } = await judge(sequenceOf(seed, 'sound'), released, GO);
     expect(kind).toBe('outage');
     expect(finding?.text).toMatch(says);
+  });
+});
+
+describe.concurrent('in mistake mode', PATIENT, () => {
+  it.for(SEEDS.slice(0, MISTAKES.length))('seed %i passes', async (seed, { expect }) => {
+    const sequence = sequenceOf(seed, 'mistake');
+    expect(await failureOf(`Seed ${seed}`, sequence, productOf(), GO)).toBeNull();
+  });
+
+  it.for(MISTAKEN)('0.12.0 does harm after %s', async ([, seed], { expect }) => {
+    const released = { ...productOf(await builtRelease('b312323a')), manual: OLD_MANUAL };
+    expect((await judge(sequenceOf(seed, 'mistake'), released, GO)).kind).toBe('harm');
   });
 });

@@ -4,7 +4,7 @@ import { describe, it } from 'vitest';
 import type { Product } from './hosts.ts';
 import { failureOf, judge } from './judge.ts';
 import { GO, productOf } from './products.ts';
-import { OTHERS, REUSED_HOST, SECOND_RECOVERY } from './seeds.ts';
+import { MISTAKEN, OTHERS, REUSED_HOST, SECOND_RECOVERY } from './seeds.ts';
 import { planOf, type Sequence, type Step, sequenceOf } from './sequence.ts';
 
 /** Shrinking a sequence that fails takes many runs. */
@@ -21,6 +21,12 @@ describe('a cluster serves, and keeps its writes and its lock,', PATIENT, () => 
     ...OTHERS.map((seed) => [`through the procedures of seed ${seed}`, seed] as const),
   ])('%s', async ([, seed], { expect }) => {
     expect(await failureOf(`Seed ${seed}`, sequenceOf(seed, 'sound'), OURS, GO)).toBeNull();
+  });
+});
+
+describe.concurrent('no write is lost, and no lock is granted twice,', PATIENT, () => {
+  it.for(MISTAKEN)('after %s', async ([, seed], { expect }) => {
+    expect(await failureOf(`Seed ${seed}`, sequenceOf(seed, 'mistake'), OURS, GO)).toBeNull();
   });
 });
 

@@ -58,10 +58,10 @@ describe("a cluster's first member, after losing its disk,", () => {
   });
 });
 
-it('a member with --force-new-cluster keeps serving beside the members that it removed', async () => {
+it('a member that is forced behind a partition keeps serving beside the members that it removed', async () => {
   const { site, a } = await running();
   await MISTAKES['forced beside the others'](site, a);
-  await STARTS['after an election'](site, [a]);
+  await STARTS['behind a partition'](site, [a]);
   await site.until(5000);
   await checkServing(site, [a]);
   expect(stopped(site)).toEqual([]);
@@ -130,8 +130,10 @@ describe('a member restored from a backup while its peers were not', () => {
       await restoreAlone(site, a);
       site.start(a);
       expect(await site.until(5000, () => stopped(site).length > 0)).toBe(true);
-      if (setting === 'forceNewCluster') a.forcesNewCluster = true;
-      else Object.assign(site.config, { [setting]: true });
+      if (setting === 'forceNewCluster') {
+        await site.stop(...site.others(a));
+        a.forcesNewCluster = true;
+      } else Object.assign(site.config, { [setting]: true });
       await checkServing(site, [a]);
       expect((await files(a)).includes('diverged')).toBe(setting === 'extSkipDataCheck');
     },

@@ -11,8 +11,6 @@ import { bootstrapTogether, grow, PROCEDURES } from './procedures.ts';
 import { Site } from './site.ts';
 
 const SETTLE_MS = 12_000;
-/** With these, a member that the others cannot tell from a sound one may cost them writes. */
-const BEYOND_THE_LIMITS = ['given an earlier directory', 'forced beside the others'];
 
 export async function operate(seed: number, isVerbose: boolean) {
   useSmallLimits(seededRandom(seed), false);
@@ -71,8 +69,7 @@ async function oneMistake(site: Site): Promise<void> {
   // Any 40 consecutive seeds combine each mistake with each start and each way to bootstrap.
   const turn = site.plan.seed >> 1;
   const [mistake, start] = [choose(site, MISTAKES, turn), choose(site, STARTS, turn)];
-  const isWithinLimits = !BEYOND_THE_LIMITS.includes(mistake.name);
-  const haveQuorum = isWithinLimits && others.length > 1;
+  const haveQuorum = !isBeyondLimits(mistake.name, start.name) && others.length > 1;
   const story = `${roleOf(site, victim)} is ${mistake.name}, and starts ${start.name}`;
   await mistake.step(site, victim);
   const before = new Set(site.acknowledged.keys());
@@ -87,6 +84,7 @@ async function oneMistake(site: Site): Promise<void> {
     );
     if (haveQuorum) {
       await checkServing(site, others);
+      victim.forcesNewCluster = false;
       await PROCEDURES['replace a member with --ext-join'](site, victim);
       await checkServing(site, members);
     } else if (mistake.name === 'emptied, with the state existing') {
@@ -95,6 +93,13 @@ async function oneMistake(site: Site): Promise<void> {
   } catch (cause) {
     throw new Error(`${story}: ${(cause as Error).message}`, { cause });
   }
+}
+
+/** With these, a member that the others cannot tell from a sound one may cost them writes. */
+function isBeyondLimits(mistake: string, start: string): boolean {
+  const reachesNobody = start === 'before the others' || start === 'behind a partition';
+  if (mistake === 'forced beside the others') return reachesNobody;
+  return mistake === 'given an earlier directory';
 }
 
 function roleOf({ members }: Site, { bootstrapFlags }: Machine): string {
