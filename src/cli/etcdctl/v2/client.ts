@@ -12,6 +12,7 @@ import { variableOf } from '../../commands/environment.ts';
 import { logTo } from '../../commands/log.ts';
 import { endpointsOfDomain } from '../../commands/srv.ts';
 import { loginOf } from '../cluster.ts';
+import { checkDefaultIsMeant } from '../default-endpoint.ts';
 
 /** The v2 commands have their own exit codes. */
 export const Exit = { ERROR: 1, BAD_CONNECTION: 2, SERVER_ERROR: 4, UNHEALTHY: 5 } as const;
@@ -172,6 +173,7 @@ async function endpointsOf(call: Call): Promise<readonly string[]> {
   });
   if (usable.length > 0) return usable;
   const given = setting(call, 'endpoints') || setting(call, 'endpoint') || setting(call, 'peers');
+  if (given === '') checkDefaultIsMeant(process.env);
   return (given || 'http://127.0.0.1:2379,http://127.0.0.1:4001')
     .split(',')
     .map((endpoint) => endpoint.trim().replace(/\/$/, ''))
