@@ -1,9 +1,12 @@
 /** `behaveAs` reaches members however they are started, and gives a cluster etcd's timing. */
 
+import { mkdtempDisposable } from 'node:fs/promises';
 import { createRequire } from 'node:module';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import type * as api from '../../src/index.ts';
-import { startCluster } from '../../src/index.ts';
+import { startCluster, startEtcd } from '../../src/index.ts';
 import { startControl } from '../../src/kit/control/server.ts';
 import { controlCaller } from '../support/control.ts';
 import { post as gateway } from '../support/post.ts';
@@ -50,6 +53,17 @@ describe.each([
     for (const server of [store, cluster, added]) expect(await behaviorOf(server)).toBe(behaveAs);
     for (const { path } of [store, cluster]) await close(path);
   });
+});
+
+it.each([
+  [{ keepAlive: true }, 'etcd-node'],
+  [{ keepAlive: true, behaveAs: '3.7' }, '3.7'],
+  [{ keepAlive: true, memory: true }, '3.7'],
+  [{}, '3.7'],
+] as const)('a member with a dataDir and %j behaves as %s', async (options, behaveAs) => {
+  await using dir = await mkdtempDisposable(join(tmpdir(), 'behave-as-'));
+  await using etcd = await startEtcd({ dataDir: dir.path, ...options });
+  expect(await behaviorOf(etcd)).toBe(behaveAs);
 });
 
 it('the control API rejects an unknown or numeric behaveAs', async () => {

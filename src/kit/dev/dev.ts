@@ -80,6 +80,7 @@ async function start({ own, options, call }: Arguments<Own>): Promise<Etcd> {
       program: '',
       extUi: true,
       keepAlive: true,
+      behaveAs: '3.7',
       log: 'error',
       ...(seed === undefined ? {} : { seed }),
       ...kitOptionsOf(kit),

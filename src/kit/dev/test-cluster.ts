@@ -157,6 +157,7 @@ export async function withCluster(
   }
   if (!control && token !== undefined) throw usageError('--control-token needs --control');
   const defaults = {
+    behaveAs: '3.7' as const,
     ...options,
     ...kitOptionsOf(kit),
     ...(program !== undefined && { program }),
