@@ -6,6 +6,7 @@ import { type CallOptions, type ConnectOptions, checkOptions, wholeNumber } from
 import { type Rpc, rpcOf } from './raw.ts';
 import { unaryMethods } from './rpc.ts';
 import type { ClientRuntime } from './runtime.ts';
+import { withoutLogin } from './transport/address.ts';
 import { Connection } from './transport/connection.ts';
 import { keepEndpointsSynced, syncEndpoints } from './transport/sync.ts';
 
@@ -15,8 +16,8 @@ export type { Rpc };
  * Creates a client for one cluster. Endpoints are URLs such as `http://127.0.0.1:2379`, in an array
  * or separated by commas. It connects on the first call.
  *
- * @throws `TypeError` if the list of endpoints is empty, a URL has an unsupported scheme, or an
- * option is unknown.
+ * @throws `TypeError` if the list of endpoints is empty, a URL has a login or an unsupported
+ * scheme, or an option is unknown.
  * @example
  * ```ts
  * import { connect } from 'etcd-node';
@@ -82,6 +83,11 @@ function checkUrls(urls: unknown): void {
     throw new TypeError(`connect needs the URL of at least one endpoint, ${example}`);
   }
   for (const url of urls) {
+    if (withoutLogin(String(url)) !== String(url)) {
+      throw new TypeError(
+        'connect takes no login in a URL: pass the options username and password',
+      );
+    }
     const scheme = typeof url === 'string' ? (/^(.*?):\/\//.exec(url)?.[1] ?? '') : null;
     if (scheme === null || !['', 'http', 'https', 'unix', 'unixs'].includes(scheme)) {
       throw new TypeError(
@@ -145,7 +151,7 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
   /**
    * Replaces the endpoints. Watches on an endpoint that is left out move to another.
    *
-   * @throws `TypeError` if the list is empty or a URL has an unsupported scheme.
+   * @throws `TypeError` if the list is empty, or a URL has a login or an unsupported scheme.
    */
   setEndpoints(urls: readonly string[]): void {
     checkUrls(urls);

@@ -29,6 +29,10 @@ export function joinError(config: JoinSettings): string | null {
     const match = ENDPOINT.exec(url);
     return match === null || Number(match.groups?.['port']) > 65_535;
   });
+  // Safety: a comma in a password splits its URL, so no part of such a list is quoted.
+  if (invalid !== undefined && extJoin.some((url) => /^(?!unixs?:).*@/s.test(url))) {
+    return '--ext-join takes no user or password in a URL: put them in --ext-join-user-file';
+  }
   if (invalid !== undefined) {
     return `--ext-join must list client URLs such as https://10.0.0.1:2379 (has ${goQuote(invalid)})`;
   }

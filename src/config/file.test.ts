@@ -41,7 +41,7 @@ it.each([
   ['  client\u2011cert-auth: true', 'a setting name cannot contain'],
   ['peer-transport-security: {client-cert-auth:true}', 'a setting name cannot contain'],
   ['  trusted-ca-file: “ca”', 'typographic quotation mark'],
-  ['  trusted-ca-file: !ca', 'Unresolved tag: !ca'],
+  ['  trusted-ca-file: !ca', 'Unresolved tag; put the value in quotes if it is text'],
   ['  trusted-ca-file: *ca', 'unknown alias'],
   ['  trusted-ca-file: c\x01a', 'control character U+0001'],
   ['```', 'Plain value cannot start with reserved character `'],

@@ -3,6 +3,7 @@
  * them later. This file also redacts secrets from settings.
  */
 
+import { withoutUrlPasswords } from '../base/url-passwords.ts';
 import type { Log } from '../log/log.ts';
 
 export interface LogNote {
@@ -33,20 +34,26 @@ export function writeNotes(
   }
 }
 
-// Replaces secrets in logs and HTTP responses. etcd prints them in full.
+const ALL = /.+/s;
+const AFTER_NAME = /(?<=:).*/s;
+const BEFORE_HOST = /(?<=:)(?!\/\/).*(?=@)/s;
 
-const HIDDEN = '***';
+/** The secret part of each setting of the server or etcdctl that can have one. */
+const SECRETS: ReadonlyMap<string, RegExp> = new Map([
+  ['password', ALL],
+  ['discovery-password', ALL],
+  ['auth-jwt-token', ALL],
+  ['user', AFTER_NAME],
+  ['discovery-user', AFTER_NAME],
+  ['endpoints', BEFORE_HOST],
+  ['discovery-endpoints', BEFORE_HOST],
+  ['ext-join', BEFORE_HOST],
+]);
 
-/** Returns a setting's value with any password redacted. */
+/** Returns a setting's value with any password redacted. etcd prints it in full. */
 export function redactedValue(name: string, value: string): string {
-  if (name === 'discovery-password' && value !== '') return HIDDEN;
-  // The value may have the form `name:password`.
-  if (name === 'discovery-user') return value.replace(/:.*/s, `:${HIDDEN}`);
-  return value;
-}
-
-export function redactedUser(discoveryUser: string): string {
-  return redactedValue('discovery-user', discoveryUser);
+  const secret = SECRETS.get(name);
+  return secret === undefined ? withoutUrlPasswords(value) : value.replace(secret, '***');
 }
 
 /** Redacts the passwords in a command line, which may include the program name. */
@@ -61,7 +68,7 @@ export function redactedArguments(argv: readonly string[]): readonly string[] {
     const [, flag = '', equals, value = ''] = /^(--?[^=]+)(=)?(.*)$/s.exec(argument) ?? [];
     const called = flag.replace(/^--?/, '');
     if (equals !== undefined) return `${flag}=${redactedValue(called, value)}`;
-    if (called === 'discovery-password' || called === 'discovery-user') name = called;
-    return argument;
+    if (SECRETS.has(called)) name = called;
+    return withoutUrlPasswords(argument);
   });
 }

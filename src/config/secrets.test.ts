@@ -9,6 +9,8 @@ describe('secrets in settings', () => {
     [['--discovery-user=u:hunter2']],
     [['--discovery-user', 'u:hunter2', '--no-such-flag']],
     [['--discovery-password', 'hunter2', 'stray']],
+    [['--ext-join', 'http://u:hunter2@a:1']],
+    [['--discovery-endpoints=u:hunter2@a', 'stray']],
   ])('are redacted from the logged arguments %j', (argv) => {
     const parsed = parseCommandLine(argv, {}, () => '');
     const notes = parsed.kind === 'print' ? parsed.stderr : JSON.stringify(parsed.notes);
@@ -31,6 +33,16 @@ describe('secrets in settings', () => {
     expect(notes).toContain('"variable-name":"ETCD_NAME","variable-value":"a"');
     expect(notes).not.toContain('hunter2');
   });
+
+  it.each(['!hunter2', '!a!hunter2', '|hunter2', '>hunter2', '*hunter2'])(
+    'are not quoted by the syntax error for %s',
+    (password) => {
+      const file = `discovery-config:\n  client:\n    auth:\n      password: ${password}\n`;
+      const parsed = JSON.stringify(parseCommandLine(['--config-file=a.yml'], {}, () => file));
+      expect(parsed).toContain('line 4');
+      expect(parsed).not.toContain('hunter2');
+    },
+  );
 
   it('are redacted without changing the other logged arguments', () => {
     const argv = ['node', 'etcd.js', '--discovery-password', 'x', '--name=a=b', '-', '--pre-vote'];

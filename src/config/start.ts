@@ -11,7 +11,7 @@ import type { Log } from '../log/log.ts';
 import type { Settings } from './flags.ts';
 import { durationErrorText, goList, goQuote, parseInteger } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
-import { redactedUser } from './note.ts';
+import { redactedValue } from './note.ts';
 import { checkUrl, parseUrls, splitUrl } from './url.ts';
 
 const HOUR_MS = 3_600_000;
@@ -339,7 +339,7 @@ function discoveryFields(config: Settings): Readonly<Record<string, string | boo
     'discovery-cert': config.discoveryCert,
     'discovery-key': config.discoveryKey,
     'discovery-cacert': config.discoveryCacert,
-    'discovery-user': redactedUser(config.discoveryUser),
+    'discovery-user': redactedValue('discovery-user', config.discoveryUser),
   };
 }
 

@@ -173,7 +173,9 @@ function syntaxCause(text: string, { message, pos }: Yaml.YAMLError): string {
   const isNoEntry = message.startsWith('Implicit');
   const entry =
     'expected "key: value" with a space after the colon, or a comment that starts with #';
-  return lookalikeIn(line) ?? (isNoEntry ? entry : message.slice(0, 200));
+  // Safety: after a colon, the parser quotes the value, which may be a password.
+  const cause = message.replace(/(?<=\w): .*/s, '; put the value in quotes if it is text');
+  return lookalikeIn(line) ?? (isNoEntry ? entry : cause.slice(0, 200));
 }
 
 function codePoint(character: string): string {

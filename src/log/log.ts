@@ -1,10 +1,11 @@
 /**
  * The logging interface of a member. It writes to a `Logger`, which an embedding program may
- * supply. It adds the call site to each line and drops excess repetitions (`sampling.ts`).
- * Formatting is in `lines.ts`.
+ * supply. It adds the call site to each line, hides the passwords of URLs, and drops excess
+ * repetitions (`sampling.ts`). Formatting is in `lines.ts`.
  */
 
 import { AssertionError } from '../base/assert.ts';
+import { withoutUrlPasswords } from '../base/url-passwords.ts';
 import { attempt } from './outputs.ts';
 import { sampler, throttle } from './sampling.ts';
 
@@ -100,11 +101,11 @@ export function logOn(logger: Logger, options: LogOnOptions = {}): Log {
         const record = {
           logger: name,
           caller: shortCaller(frames[0] ?? ''),
-          ...fields,
+          ...redactedFields(fields ?? {}),
           ...(suppressed > 0 ? { suppressed } : {}),
           stacktrace: hasStack ? goStack(frames) : undefined,
         };
-        attempt(() => logger[known(level)]?.(record, msg));
+        attempt(() => logger[known(level)]?.(record, withoutUrlPasswords(msg)));
         return end(msg);
       };
       return write;
@@ -126,6 +127,16 @@ export function logOn(logger: Logger, options: LogOnOptions = {}): Log {
 }
 
 function noop(): void {}
+
+function redactedFields(fields: LogFields): LogFields {
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, redacted(value)]));
+}
+
+function redacted(value: LogValue): LogValue {
+  if (typeof value === 'string') return withoutUrlPasswords(value);
+  if (typeof value !== 'object' || value === null) return value;
+  return Array.isArray(value) ? value.map(redacted) : redactedFields(value as LogFields);
+}
 
 /**
  * Formats a Unix time as local time in Go's layout 2006-01-02T15:04:05.000000Z0700. The zone is `Z`

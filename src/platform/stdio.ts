@@ -5,6 +5,7 @@
  */
 
 import { isatty } from 'node:tty';
+import { withoutUrlPasswords } from '../base/url-passwords.ts';
 import { QUEUED_BYTES_MAX, STDERR, STDOUT, type Standard, standardQueue } from '../log/streams.ts';
 import type { Done } from '../log/write-queue.ts';
 
@@ -14,7 +15,7 @@ const BROKEN_PIPE = 141;
 export const stdio = {
   out: (text: string | Uint8Array): void => write(STDOUT, text, exitOnError),
   /** Writes to standard error. A failed write is ignored, and does not change the exit code. */
-  err: (text: string): void => write(STDERR, text, () => undefined),
+  err: (text: string): void => write(STDERR, withoutUrlPasswords(text), () => undefined),
 };
 
 /** Node's streams for the terminals in use. They convert text for Windows consoles. */

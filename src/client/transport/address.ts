@@ -28,7 +28,8 @@ export function addressOf(
   proxyEnv: ProxyEnv,
   address?: string,
 ): Address {
-  const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
+  const bare = withoutLogin(url);
+  const [, name = '', rest = bare] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(bare) ?? [];
   const isSecure = usesTls(url, hasTls);
   if (name.startsWith('unix')) {
     const host = rest.slice(rest.lastIndexOf('/') + 1).replace(/:\d+$/, '');
@@ -49,6 +50,11 @@ export function addressOf(
   const firstHop = proxy ?? { host: address ?? host, port };
   const dialPrefix = `dial tcp ${addressText(firstHop.host, firstHop.port)}`;
   return { firstHop, authority: addressText(host, port), dialPrefix, host, isSecure, proxy };
+}
+
+/** Removes `user:password@` from an endpoint. etcd's client ignores that part too. */
+export function withoutLogin(url: string): string {
+  return url.replace(/^(?!unixs?:)(\w+:\/\/)?.*@/s, '$1');
 }
 
 export function addressText(host = '', port = 0): string {
