@@ -75,9 +75,12 @@ it('etcd-node dev warns of settings without effect by their flag names, not thei
   ]);
 });
 
-it('etcd-node dev keeps its data on disk with --data-dir', async () => {
-  await ready('--port=0', '--data-dir=data');
+it('etcd-node dev keeps its data on disk with --data-dir, and still behaves as etcd 3.7', async () => {
+  const { url } = await ready('--port=0', '--data-dir=data');
   expect(await readdir(join(folder, 'data'))).toContain('member');
+  // Only this server has kept the field `error` of older gateways.
+  const refusal = await fetch(`${url}/v3/kv/put`, { method: 'POST', body: '{}' });
+  expect(await refusal.json()).toEqual({ code: 3, message: 'etcdserver: key is not provided' });
 });
 
 it('etcd-node dev prints nothing on SIGTERM', async ({ skip }) => {

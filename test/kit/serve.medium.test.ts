@@ -2,7 +2,7 @@
 import { execFile, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { mkdtemp } from 'node:fs/promises';
+import { mkdtemp, mkdtempDisposable } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -86,6 +86,15 @@ describe('the run and serve commands', { timeout: 120_000 }, () => {
       await api.post('/stores', { orderSeed: 8 }),
       await api.post('/stores', { behaveAs: 'etcd-node' }),
     ]).toMatchObject([7, 7, 8, null].map((orderSeed) => ({ orderSeed })));
+  });
+
+  it('behave as etcd 3.7 with --data-dir too', async () => {
+    await using dir = await mkdtempDisposable(join(tmpdir(), 'serve-'));
+    const flags = ['--control', '--order-seed=7', `--data-dir=${dir.path}`];
+    const { child, closed, env, api } = await start(ETCD, 'serve', ...flags);
+    expect(await api.get(env.ETCD_CONTROL_CLUSTER)).toMatchObject({ orderSeed: 7 });
+    child.kill();
+    await closed;
   });
 
   it.each([
