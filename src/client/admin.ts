@@ -7,9 +7,10 @@ import { must } from '../base/assert.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { Type } from '../codec/gen/authpb.ts';
 import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/etcdserverpb.ts';
-import { keyTextOf, rangeOf, type Target } from './kv/pairs.ts';
+import { checkCalls, checkFields } from './arguments.ts';
+import { type KeyRange, keyTextOf, rangeOf, type Target } from './kv/pairs.ts';
 import { replaceAtLeader } from './member-replace.ts';
-import { CALL_OPTIONS, checkOptions, oneOf } from './options.ts';
+import { CALL_OPTIONS, oneOf } from './options.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
 import type { CallOptions, Connection } from './transport/connection.ts';
 import { streamOf } from './transport/stream.ts';
@@ -28,14 +29,10 @@ interface Permission {
   readonly to: string;
 }
 
-type Call = Connection['call'];
-
-function callOn(connection: Connection): Call {
-  return async (method, request, options) => {
-    const known = method === unaryMethods.memberAdd ? [...CALL_OPTIONS, 'isLearner'] : CALL_OPTIONS;
-    checkOptions(method.path.slice(method.path.indexOf('/') + 1), options, known);
-    return connection.call(method, request, options);
-  };
+/** The range of a target, or of a `Permission` that is passed back as one. */
+function permittedRange(target: Target): KeyRange {
+  const { type, from, to } = Object(target);
+  return rangeOf(Object.hasOwn(PERMISSIONS, type) && to !== undefined ? { from, to } : target);
 }
 
 /**
@@ -51,11 +48,11 @@ function callOn(connection: Connection): Call {
  * ```
  */
 export class Auth {
-  readonly #call: Call;
+  readonly #connection: Connection;
 
   /** @internal */
   constructor(connection: Connection) {
-    this.#call = callOn(connection);
+    this.#connection = connection;
   }
 
   /**
@@ -65,17 +62,17 @@ export class Auth {
    * `root` with the role `root`.
    */
   async enable(options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.authEnable, {}, options);
+    await this.#connection.call(unaryMethods.authEnable, {}, options);
   }
 
   /** Disables authentication. Users and roles are kept. */
   async disable(options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.authDisable, {}, options);
+    await this.#connection.call(unaryMethods.authDisable, {}, options);
   }
 
   /** Returns whether authentication is enabled. */
   async isEnabled(options?: CallOptions): Promise<boolean> {
-    return (await this.#call(unaryMethods.authStatus, {}, options)).enabled;
+    return (await this.#connection.call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
   /**
@@ -87,7 +84,7 @@ export class Auth {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
     const full = password === undefined ? { ...request, ...noPassword } : request;
-    await this.#call(unaryMethods.userAdd, full, options);
+    await this.#connection.call(unaryMethods.userAdd, full, options);
   }
 
   /**
@@ -96,7 +93,7 @@ export class Auth {
    * @throws `etcdErrors.userNotFound` if there is no such user.
    */
   async deleteUser(name: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.userDelete, { name }, options);
+    await this.#connection.call(unaryMethods.userDelete, { name }, options);
   }
 
   /**
@@ -105,12 +102,12 @@ export class Auth {
    * @throws `etcdErrors.userNotFound` if there is no such user.
    */
   async changePassword(name: string, password: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.userChangePassword, { name, password }, options);
+    await this.#connection.call(unaryMethods.userChangePassword, { name, password }, options);
   }
 
   /** Lists the names of all users. */
   async users(options?: CallOptions): Promise<readonly string[]> {
-    return (await this.#call(unaryMethods.userList, {}, options)).users;
+    return (await this.#connection.call(unaryMethods.userList, {}, options)).users;
   }
 
   /**
@@ -120,9 +117,9 @@ export class Auth {
    */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
-      return (await this.#call(unaryMethods.roleList, {}, options)).roles;
+      return (await this.#connection.call(unaryMethods.roleList, {}, options)).roles;
     }
-    return (await this.#call(unaryMethods.userGet, { name: user }, options)).roles;
+    return (await this.#connection.call(unaryMethods.userGet, { name: user }, options)).roles;
   }
 
   /**
@@ -131,7 +128,7 @@ export class Auth {
    * @throws `etcdErrors.roleAlreadyExist` if the name is taken.
    */
   async addRole(name: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.roleAdd, { name }, options);
+    await this.#connection.call(unaryMethods.roleAdd, { name }, options);
   }
 
   /**
@@ -140,7 +137,7 @@ export class Auth {
    * @throws `etcdErrors.roleNotFound` if there is no such role.
    */
   async deleteRole(role: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.roleDelete, { role }, options);
+    await this.#connection.call(unaryMethods.roleDelete, { role }, options);
   }
 
   /**
@@ -149,7 +146,7 @@ export class Auth {
    * @throws `etcdErrors.userNotFound` or `etcdErrors.roleNotFound` if either does not exist.
    */
   async grantRole(user: string, role: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.userGrantRole, { user, role }, options);
+    await this.#connection.call(unaryMethods.userGrantRole, { user, role }, options);
   }
 
   /**
@@ -158,7 +155,7 @@ export class Auth {
    * @throws `etcdErrors.roleNotGranted` if the user does not have the role.
    */
   async revokeRole(name: string, role: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.userRevokeRole, { name, role }, options);
+    await this.#connection.call(unaryMethods.userRevokeRole, { name, role }, options);
   }
 
   /**
@@ -167,7 +164,7 @@ export class Auth {
    * @throws `etcdErrors.roleNotFound` if there is no such role.
    */
   async permissions(role: string, options?: CallOptions): Promise<readonly Permission[]> {
-    const { perm } = await this.#call(unaryMethods.roleGet, { role }, options);
+    const { perm } = await this.#connection.call(unaryMethods.roleGet, { role }, options);
     return perm.map(({ permType, key, rangeEnd }) => ({
       type: permissionName(permType),
       from: keyTextOf(key),
@@ -186,8 +183,11 @@ export class Auth {
     target: Target,
     options?: CallOptions,
   ): Promise<void> {
-    const perm = { permType: oneOf('the permission type', type, PERMISSIONS), ...rangeOf(target) };
-    await this.#call(unaryMethods.roleGrantPermission, { name: role, perm }, options);
+    const perm = {
+      permType: oneOf('the permission type', type, PERMISSIONS),
+      ...permittedRange(target),
+    };
+    await this.#connection.call(unaryMethods.roleGrantPermission, { name: role, perm }, options);
   }
 
   /**
@@ -196,10 +196,28 @@ export class Auth {
    * @throws `etcdErrors.permissionNotGranted` unless a permission has exactly this target.
    */
   async revokePermission(role: string, target: Target, options?: CallOptions): Promise<void> {
-    const request = { role, ...rangeOf(target) };
-    await this.#call(unaryMethods.roleRevokePermission, request, options);
+    const request = { role, ...permittedRange(target) };
+    await this.#connection.call(unaryMethods.roleRevokePermission, request, options);
   }
 }
+
+checkCalls('auth.', Auth.prototype, {
+  enable: [0, CALL_OPTIONS],
+  disable: [0, CALL_OPTIONS],
+  isEnabled: [0, CALL_OPTIONS],
+  addUser: [2, CALL_OPTIONS],
+  deleteUser: [1, CALL_OPTIONS],
+  changePassword: [2, CALL_OPTIONS],
+  users: [0, CALL_OPTIONS],
+  roles: [1, CALL_OPTIONS],
+  addRole: [1, CALL_OPTIONS],
+  deleteRole: [1, CALL_OPTIONS],
+  grantRole: [2, CALL_OPTIONS],
+  revokeRole: [2, CALL_OPTIONS],
+  permissions: [1, CALL_OPTIONS],
+  grantPermission: [3, CALL_OPTIONS],
+  revokePermission: [2, CALL_OPTIONS],
+});
 
 /** An entry of the cluster's member list. */
 interface ClusterMember {
@@ -221,18 +239,16 @@ interface ClusterMember {
  */
 export class Cluster {
   readonly #connection: Connection;
-  readonly #call: Call;
 
   /** @internal */
   constructor(connection: Connection) {
     this.#connection = connection;
-    this.#call = callOn(connection);
   }
 
   /** Lists all members, including learners. The read is linearizable, so it needs a quorum. */
   async members(options?: CallOptions): Promise<readonly ClusterMember[]> {
     const request = { linearizable: true };
-    const response = await this.#call(unaryMethods.memberList, request, options);
+    const response = await this.#connection.call(unaryMethods.memberList, request, options);
     return response.members.map(memberOf);
   }
 
@@ -249,7 +265,7 @@ export class Cluster {
     options: CallOptions & { readonly isLearner?: boolean } = {},
   ): Promise<ClusterMember> {
     const request = { peerUrls, isLearner: options.isLearner ?? false };
-    const { member } = await this.#call(unaryMethods.memberAdd, request, options);
+    const { member } = await this.#connection.call(unaryMethods.memberAdd, request, options);
     return memberOf(must(member, 'whoever was added is in the answer'));
   }
 
@@ -261,7 +277,7 @@ export class Cluster {
    * the cluster its quorum.
    */
   async remove(id: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.memberRemove, { id: idOf(id) }, options);
+    await this.#connection.call(unaryMethods.memberRemove, { id: idOf(id) }, options);
   }
 
   /**
@@ -270,7 +286,7 @@ export class Cluster {
    * @throws `etcdErrors.memberNotFound` if there is no such member.
    */
   async update(id: string, peerUrls: readonly string[], options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
+    await this.#connection.call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
   /**
@@ -280,7 +296,7 @@ export class Cluster {
    * @throws `etcdErrors.memberNotLearner` if it already votes.
    */
   async promote(id: string, options?: CallOptions): Promise<void> {
-    await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
+    await this.#connection.call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
 
   /**
@@ -291,11 +307,19 @@ export class Cluster {
    * the learner has caught up.
    */
   async replace(voterId: string, learnerId: string, options?: CallOptions): Promise<void> {
-    checkOptions('MemberReplace', options, CALL_OPTIONS);
     const request = { voterId: idOf(voterId), learnerId: idOf(learnerId) };
     await replaceAtLeader(this.#connection, request, options);
   }
 }
+
+checkCalls('cluster.', Cluster.prototype, {
+  members: [0, CALL_OPTIONS],
+  add: [1, [...CALL_OPTIONS, 'isLearner']],
+  remove: [1, CALL_OPTIONS],
+  update: [2, CALL_OPTIONS],
+  promote: [1, CALL_OPTIONS],
+  replace: [2, CALL_OPTIONS],
+});
 
 /** The state of one member, as `etcdctl endpoint status` shows it. */
 interface Status {
@@ -330,18 +354,16 @@ interface Alarm {
 /** Status, alarms, defragmentation and snapshots. Get it from `client.maintenance`. */
 export class Maintenance {
   readonly #connection: Connection;
-  readonly #call: Call;
 
   /** @internal */
   constructor(connection: Connection) {
     this.#connection = connection;
-    this.#call = callOn(connection);
   }
 
   /** Returns the status of the member at the client URL `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
-    const response = await this.#call(unaryMethods.status, {}, call);
+    const response = await this.#connection.call(unaryMethods.status, {}, call);
     const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = response;
     const memberId = hexId(must(response.header, 'a response has a header').memberId);
     const leader = hexId(response.leader);
@@ -352,7 +374,7 @@ export class Maintenance {
   /** Lists the active alarms of all members. */
   async alarms(options?: CallOptions): Promise<readonly Alarm[]> {
     const request = { action: AlarmAction.GET };
-    const { alarms } = await this.#call(unaryMethods.alarm, request, options);
+    const { alarms } = await this.#connection.call(unaryMethods.alarm, request, options);
     return alarms.map(({ memberId, alarm }) => ({
       memberId: hexId(memberId),
       type: alarmName(alarm),
@@ -360,15 +382,16 @@ export class Maintenance {
   }
 
   /** Clears an alarm. Fix its cause first. */
-  async disarm({ memberId, type }: Alarm, options?: CallOptions): Promise<void> {
-    const alarm = { memberId: idOf(memberId), alarm: oneOf('the alarm type', type, AlarmType) };
-    const request = { action: AlarmAction.DEACTIVATE, ...alarm };
-    await this.#call(unaryMethods.alarm, request, options);
+  async disarm(alarm: Alarm, options?: CallOptions): Promise<void> {
+    checkFields('an alarm', alarm, ['memberId', 'type']);
+    const type = oneOf('the alarm type', alarm.type, AlarmType);
+    const request = { action: AlarmAction.DEACTIVATE, memberId: idOf(alarm.memberId), alarm: type };
+    await this.#connection.call(unaryMethods.alarm, request, options);
   }
 
   /** Defragments the member at `endpoint`. Go's etcd blocks requests meanwhile. */
   async defragment(endpoint: string, options: CallOptions = {}): Promise<void> {
-    await this.#call(unaryMethods.defragment, {}, { ...options, endpoint });
+    await this.#connection.call(unaryMethods.defragment, {}, { ...options, endpoint });
   }
 
   /**
@@ -379,7 +402,7 @@ export class Maintenance {
    */
   async moveLeader(endpoint: string, to: string, options: CallOptions = {}): Promise<void> {
     const request = { targetId: idOf(to) };
-    await this.#call(unaryMethods.moveLeader, request, { ...options, endpoint });
+    await this.#connection.call(unaryMethods.moveLeader, request, { ...options, endpoint });
   }
 
   /**
@@ -394,11 +417,19 @@ export class Maintenance {
    * ```
    */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
-    checkOptions('snapshot', options);
     const chunks = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
     for await (const { blob } of chunks) yield blob;
   }
 }
+
+checkCalls('maintenance.', Maintenance.prototype, {
+  status: [1, CALL_OPTIONS],
+  alarms: [0, CALL_OPTIONS],
+  disarm: [1, CALL_OPTIONS],
+  defragment: [1, CALL_OPTIONS],
+  moveLeader: [2, CALL_OPTIONS],
+  snapshot: [0, CALL_OPTIONS],
+});
 
 function memberOf({ id, ...member }: WireMember): ClusterMember {
   return { id: hexId(id), ...member };

@@ -160,12 +160,16 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
   ],
   ['a misspelt end', (client) => client.delete({ from: 'a', end: 'b' } as never), 'no field end'],
   ['a prefix with a start', (client) => client.delete({ prefix: 'a', from: 'ab' }), 'not both'],
-  ['a bare callback', (client) => client.mirror('a', (() => {}) as never), 'as { onChange'],
+  ['a bare callback', (client) => client.mirror('a', (() => {}) as never), 'timeoutMs, onChange }'],
   ['a lock on a lease id', (client) => client.lock('a', { lease: 5n as never }), 'not its id'],
   ['a boolean condition', async (client) => client.txn().if(true as never), 'takes conditions'],
   ['a list of operations', async (client) => client.txn().do([] as never), 'an array: spread it'],
   ['no operation', async (client) => client.txn().else(undefined as never), 'takes operations'],
-  ['a time to live', (client) => client.put('a', 'b', { ttl: 5 } as never), 'no ttl option'],
+  [
+    'a time to live',
+    (client) => client.put('a', 'b', { ttl: 5 } as never),
+    'expires with its lease',
+  ],
   [
     'a lease by number',
     (client) => client.put('a', 'b', { lease: -1 as never }),

@@ -1,8 +1,9 @@
 /** `connect` and `EtcdClient`, which adds the cluster-wide APIs to the key-value operations. */
 
 import { Auth, Cluster, Maintenance } from './admin.ts';
+import { checkCalls, checkFields, checkOptions, usedArguments } from './arguments.ts';
 import { Namespace } from './namespace.ts';
-import { type CallOptions, type ConnectOptions, checkOptions, wholeNumber } from './options.ts';
+import { CALL_OPTIONS, type CallOptions, type ConnectOptions, wholeNumber } from './options.ts';
 import { type Rpc, rpcOf } from './raw.ts';
 import { unaryMethods } from './rpc.ts';
 import type { ClientRuntime } from './runtime.ts';
@@ -32,6 +33,8 @@ export function connect(
   endpoints: string | readonly string[],
   options: ConnectOptions = {},
 ): EtcdClient {
+  // biome-ignore lint/complexity/noArguments: the signature has no place for unused arguments.
+  usedArguments('connect', [...arguments], [1, CONNECT_OPTIONS, 'number']);
   const simulated = Reflect.get(globalThis, SIMULATED_CONNECT)?.(endpoints, options);
   return simulated ?? connectWith(endpoints, options, {});
 }
@@ -51,11 +54,9 @@ export function connectWith(
   const urls =
     typeof endpoints === 'string' ? endpoints.split(',').map((url) => url.trim()) : endpoints;
   checkUrls(urls);
-  for (const name of Object.keys(options)) {
-    if (Object.hasOwn(CONNECT_OPTIONS, name)) continue;
-    const known = Object.keys(CONNECT_OPTIONS).join(', ');
-    throw new TypeError(`connect has no option ${name}, only ${known}`);
-  }
+  checkOptions('connect', options, CONNECT_OPTIONS);
+  checkFields('keepAlive', options.keepAlive, ['intervalMs', 'timeoutMs']);
+  checkFields('tls', options.tls, TLS_OPTIONS);
   const syncMs = wholeNumber('syncIntervalMs', options.syncIntervalMs ?? 0);
   const connection = new Connection(urls, options, runtime);
   if (syncMs > 0) void keepEndpointsSynced(connection, syncMs);
@@ -63,7 +64,7 @@ export function connectWith(
 }
 
 /** The known options. They are checked at run time, because plain JavaScript has no type check. */
-const CONNECT_OPTIONS: Readonly<Record<keyof ConnectOptions, true>> = {
+const CONNECT_OPTIONS = Object.keys({
   username: true,
   password: true,
   token: true,
@@ -75,7 +76,23 @@ const CONNECT_OPTIONS: Readonly<Record<keyof ConnectOptions, true>> = {
   requestBytesMax: true,
   responseBytesMax: true,
   proxyEnv: true,
-};
+} satisfies Record<keyof ConnectOptions, true>);
+
+/** Those of `TlsOptions`, and the others of `tls.connect` that select a key or restrict a server. */
+const TLS_OPTIONS = [
+  'ca',
+  'cert',
+  'key',
+  'secureContext',
+  'servername',
+  'rejectUnauthorized',
+  'pfx',
+  'passphrase',
+  'crl',
+  'ciphers',
+  'minVersion',
+  'maxVersion',
+];
 
 function checkUrls(urls: unknown): void {
   const example = 'for example http://127.0.0.1:2379';
@@ -126,7 +143,6 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
    * @throws `etcdErrors.futureRev` if the revision does not exist yet.
    */
   async compact(revision: number, options?: CallOptions): Promise<void> {
-    checkOptions('compact', options);
     await this.#connection.call(
       unaryMethods.compact,
       { revision: wholeNumber('revision', revision), physical: true },
@@ -144,7 +160,6 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
    * has used only TLS endpoints ignores URLs without TLS.
    */
   async syncEndpoints(options?: CallOptions): Promise<void> {
-    checkOptions('syncEndpoints', options);
     return syncEndpoints(this.#connection, options);
   }
 
@@ -171,3 +186,10 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
     return this.close();
   }
 }
+
+checkCalls<Omit<EtcdClient, keyof Namespace>>('', EtcdClient.prototype, {
+  compact: [1, CALL_OPTIONS],
+  syncEndpoints: [0, CALL_OPTIONS],
+  setEndpoints: [1, []],
+  close: null,
+});

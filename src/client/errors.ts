@@ -4,6 +4,7 @@
  */
 
 import { Code, errors } from '../base/errors.ts';
+import { checkCalls, ONE_ARGUMENT } from './arguments.ts';
 
 /** The name of a gRPC status code, such as `'UNAVAILABLE'` or `'DEADLINE_EXCEEDED'`. */
 export type CodeName = keyof typeof Code;
@@ -85,6 +86,8 @@ export class ClientError extends Error {
     return this.text.endsWith(known.message);
   }
 }
+
+checkCalls('error.', ClientError.prototype, { is: ONE_ARGUMENT });
 
 /** The revision that a read or watch needs has been compacted. */
 export class CompactedError extends ClientError {

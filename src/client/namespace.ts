@@ -1,6 +1,7 @@
 /** The client's operations on keys, for the whole key space or under a prefix. */
 
 import type { Key } from '../base/types.ts';
+import { checkCalls, NO_ARGUMENTS, ONE_ARGUMENT } from './arguments.ts';
 import { leaderOf, observe } from './concurrency/election.ts';
 import { Hold, type HoldOptions } from './concurrency/hold.ts';
 import { Lease, type LeaseOptions } from './concurrency/lease.ts';
@@ -17,16 +18,8 @@ import {
   readRange,
   revisionOf,
 } from './kv/range.ts';
-import {
-  DELETE_OPTIONS,
-  type DeleteOptions,
-  deleteRequest,
-  PUT_OPTIONS,
-  type PutOptions,
-  putRequest,
-  Txn,
-} from './kv/txn.ts';
-import { CALL_OPTIONS, type CallOptions, checkOptions, WAIT_OPTIONS } from './options.ts';
+import { type DeleteOptions, deleteRequest, type PutOptions, putRequest, Txn } from './kv/txn.ts';
+import { CALL_OPTIONS, type CallOptions, WAIT_OPTIONS } from './options.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 import { historyOf } from './watch/history.ts';
@@ -51,9 +44,7 @@ export interface Deleted {
   readonly previous: readonly KeyValue[];
 }
 
-const WATCH_OPTIONS = [...WAIT_OPTIONS, 'from', 'previous'];
-const MIRROR_OPTIONS = [...WAIT_OPTIONS, 'onChange'];
-const LEASE_OPTIONS = [...CALL_OPTIONS, 'keepAlive'];
+const PUT_OPTIONS = [...CALL_OPTIONS, 'lease', 'previous'];
 const HOLD_OPTIONS = [...WAIT_OPTIONS, 'ttl', 'lease'];
 
 /**
@@ -98,7 +89,6 @@ export class Namespace {
    * ```
    */
   async get(key: Text, options: ReadOptions = {}): Promise<string | null> {
-    checkOptions('get', options, READ_OPTIONS);
     return (await this.find(key, options))?.value ?? null;
   }
 
@@ -108,7 +98,6 @@ export class Namespace {
    * @throws `SyntaxError` if the value is not JSON.
    */
   async getJson<T = unknown>(key: Text, options: ReadOptions = {}): Promise<T | null> {
-    checkOptions('getJson', options, READ_OPTIONS);
     const pair = await this.find(key, options);
     try {
       return pair === null ? null : JSON.parse(pair.value);
@@ -119,14 +108,12 @@ export class Namespace {
 
   /** Returns a key's value with its revisions, version and lease, or null if it does not exist. */
   async find(key: Text, options: ReadOptions = {}): Promise<KeyValue | null> {
-    checkOptions('find', options, READ_OPTIONS);
     const [pair] = (await readRange(this.#requester, key, options)).kvs;
     return pair === undefined ? null : pairOf(pair);
   }
 
   /** Reads a range into an object. Use `range` if it may not fit in memory or if order matters. */
   async getAll(target: Target, options: RangeOptions = {}): Promise<Record<string, string>> {
-    checkOptions('getAll', options, RANGE_OPTIONS);
     const found: [string, string][] = [];
     for await (const { key, value } of this.range(target, options)) found.push([key, value]);
     return Object.fromEntries(found);
@@ -134,7 +121,6 @@ export class Namespace {
 
   /** Lists the keys in a range without transferring their values. */
   async keys(target: Target, options: RangeOptions = {}): Promise<string[]> {
-    checkOptions('keys', options, RANGE_OPTIONS);
     const found: string[] = [];
     for await (const { key } of this.range(target, { ...options, keysOnly: true })) found.push(key);
     return found;
@@ -142,7 +128,6 @@ export class Namespace {
 
   /** Counts the keys in a range without transferring them. */
   async count(target: Target, options: ReadOptions = {}): Promise<number> {
-    checkOptions('count', options, READ_OPTIONS);
     const request = { ...rangeRequest(target, options), countOnly: true };
     return (await this.#requester.call(unaryMethods.range, request, options)).count;
   }
@@ -162,7 +147,6 @@ export class Namespace {
     target: Target,
     options: RangeOptions = {},
   ): AsyncGenerator<KeyValue, void, undefined> {
-    checkOptions('range', options, RANGE_OPTIONS);
     for await (const { kvs } of pagesOf(this.#requester, target, options)) yield* kvs.map(pairOf);
   }
 
@@ -181,7 +165,6 @@ export class Namespace {
    */
   async put(key: Text, value: Text, options: PutOptions & CallOptions = {}): Promise<Written> {
     const request = putRequest(key, value, options);
-    checkOptions('put', options, PUT_OPTIONS);
     const response = await this.#requester.call(unaryMethods.put, request, options);
     const previous = response.prevKv === null ? null : pairOf(response.prevKv);
     return { revision: revisionOf(response), previous };
@@ -211,7 +194,6 @@ export class Namespace {
    */
   async delete(target: Target, options: DeleteOptions & CallOptions = {}): Promise<Deleted> {
     const request = deleteRequest(target, options);
-    checkOptions('delete', options, DELETE_OPTIONS);
     const response = await this.#requester.call(unaryMethods.deleteRange, request, options);
     const { deleted, prevKvs } = response;
     return { revision: revisionOf(response), deleted, previous: prevKvs.map(pairOf) };
@@ -255,7 +237,6 @@ export class Namespace {
     apply: (stm: Stm) => T | Promise<T>,
     options: Omit<CallOptions, 'repeatable'> = {},
   ): Promise<T> {
-    checkOptions('stm', options, [...WAIT_OPTIONS, 'endpoint']);
     return runStm(this.#requester, apply, options);
   }
 
@@ -275,7 +256,6 @@ export class Namespace {
    * ```
    */
   watch(target: Target, options: WatchOptions = {}): Watcher {
-    checkOptions('watch', options, WATCH_OPTIONS);
     return new Watcher(this.#requester, target, options);
   }
 
@@ -289,13 +269,11 @@ export class Namespace {
    * ```
    */
   async mirror(target: Target, options: MirrorOptions = {}): Promise<Mirror> {
-    checkOptions('mirror', options, MIRROR_OPTIONS);
     return Mirror.open(this.#requester, target, options);
   }
 
   /** Returns the changes to a key that have not been compacted, oldest first. */
   async history(key: Text, options?: CallOptions): Promise<readonly WatchEvent[]> {
-    checkOptions('history', options);
     return historyOf(this.#requester, key, options);
   }
 
@@ -312,7 +290,6 @@ export class Namespace {
    * ```
    */
   async lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
-    checkOptions('lease', options, LEASE_OPTIONS);
     return Lease.grant(this.#requester, ttl, options);
   }
 
@@ -331,13 +308,11 @@ export class Namespace {
    * ```
    */
   async lock(name: Text, options: HoldOptions = {}): Promise<Hold> {
-    checkOptions('lock', options, HOLD_OPTIONS);
     return Hold.wait(this.#requester, name, null, options);
   }
 
   /** Acquires the lock without waiting. Returns null if another contender holds it. */
   async tryLock(name: Text, options: HoldOptions = {}): Promise<Hold | null> {
-    checkOptions('tryLock', options, HOLD_OPTIONS);
     return Hold.attempt(this.#requester, name, options);
   }
 
@@ -354,13 +329,11 @@ export class Namespace {
    * ```
    */
   async campaign(name: Text, value: Text, options: HoldOptions = {}): Promise<Hold> {
-    checkOptions('campaign', options, HOLD_OPTIONS);
     return Hold.wait(this.#requester, name, bytesOf(value), options);
   }
 
   /** Returns the key and value of an election's leader, or null if there is no leader. */
   async leader(name: Text, options?: CallOptions): Promise<KeyValue | null> {
-    checkOptions('leader', options);
     return (await leaderOf(this.#requester, name, options)).leader;
   }
 
@@ -372,7 +345,31 @@ export class Namespace {
     name: Text,
     options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},
   ): AsyncGenerator<KeyValue, void, undefined> {
-    checkOptions('observe', options, WAIT_OPTIONS);
     return observe(this.#requester, name, options);
   }
 }
+
+checkCalls('', Namespace.prototype, {
+  namespace: ONE_ARGUMENT,
+  get: [1, READ_OPTIONS],
+  getJson: [1, READ_OPTIONS],
+  find: [1, READ_OPTIONS],
+  getAll: [1, RANGE_OPTIONS],
+  keys: [1, RANGE_OPTIONS],
+  count: [1, READ_OPTIONS],
+  range: [1, RANGE_OPTIONS],
+  put: [2, PUT_OPTIONS],
+  putJson: [2, PUT_OPTIONS],
+  delete: [1, [...CALL_OPTIONS, 'previous']],
+  txn: NO_ARGUMENTS,
+  stm: [1, [...WAIT_OPTIONS, 'endpoint']],
+  watch: [1, [...WAIT_OPTIONS, 'from', 'previous']],
+  mirror: [1, [...WAIT_OPTIONS, 'onChange']],
+  history: [1, CALL_OPTIONS],
+  lease: [1, [...CALL_OPTIONS, 'keepAlive']],
+  lock: [1, HOLD_OPTIONS],
+  tryLock: [1, HOLD_OPTIONS],
+  campaign: [2, HOLD_OPTIONS],
+  leader: [1, CALL_OPTIONS],
+  observe: [1, WAIT_OPTIONS],
+});

@@ -6,7 +6,8 @@ import { decodePermission, decodeUserAddOptions } from '../codec/gen/authpb.ts';
 import * as pb from '../codec/gen/etcdserverpb.ts';
 import { decodeLeaderKey } from '../codec/gen/v3electionpb.ts';
 import { decode, type Reader } from '../codec/wire.ts';
-import { type CallOptions, checkOptions, oneOf } from './options.ts';
+import { checkCalls, checkFields, type Signature } from './arguments.ts';
+import { CALL_OPTIONS, type CallOptions, oneOf } from './options.ts';
 import type { Streamer } from './requester.ts';
 import { type Method, type PartialRequest, streamMethods, unaryMethods } from './rpc.ts';
 import { type Requests, streamOf } from './transport/stream.ts';
@@ -48,23 +49,22 @@ export type Rpc = { readonly [N in keyof typeof unaryMethods]: Unary<(typeof una
 export function rpcOf(connection: Streamer): Rpc {
   const calls = Object.entries<Method<object, unknown>>(unaryMethods).map(([name, method]) => [
     name,
-    async (request = {}, options?: CallOptions) => {
-      checkOptions(`rpc.${name}`, options);
-      return connection.call(method, checkedMessage(name, request, method.defaults()), options);
-    },
+    async (request = {}, options?: CallOptions) =>
+      connection.call(method, checkedMessage(name, request, method.defaults()), options),
   ]);
   const streams = Object.entries<Method<object, unknown>>(streamMethods).map(([name, method]) => {
     const encode = (request: object): Uint8Array =>
       method.encode(checkedMessage(name, request, method.defaults()));
     return [
       name,
-      (requests: Requests<object>, options?: CallOptions) => {
-        checkOptions(`rpc.${name}`, options);
-        return streamOf(connection, { ...method, encode }, requests, options);
-      },
+      (requests: Requests<object>, options?: CallOptions) =>
+        streamOf(connection, { ...method, encode }, requests, options),
     ];
   });
-  return Object.fromEntries([...calls, ...streams]) as Rpc;
+  const rpc = Object.fromEntries([...calls, ...streams]);
+  const signature: Signature = [1, CALL_OPTIONS];
+  checkCalls('rpc.', rpc, Object.fromEntries(Object.keys(rpc).map((name) => [name, signature])));
+  return rpc as Rpc;
 }
 
 /** Describes a field's type: by its default value for a scalar, or by its decoder for a message. */
@@ -111,6 +111,7 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
     const cases = UNIONS[name];
     if (cases !== undefined) {
       const shape = oneOf(`rpc.${at}.case`, value.case, cases);
+      checkFields(`rpc.${at}`, value, ['case', 'value']);
       message[name] = { case: value.case, value: checkedValue(at, value.value, shape) };
     } else if (Array.isArray(fallback)) {
       if (!Array.isArray(value)) throw mismatch(at, 'an array', value);

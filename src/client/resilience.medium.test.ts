@@ -221,7 +221,7 @@ it.each<[string, (client: EtcdClient) => unknown]>([
   ['rpc.put.value must be text or bytes', ({ rpc }) => rpc.put({ value: 5 as never })],
   ['one character per byte', ({ rpc }) => rpc.put({ key: 'ключ' })],
   ["not 'range_end'", ({ rpc }) => rpc.range({ range_end: 'a' } as never)],
-  ['delete has no limit', (client) => client.delete(ALL, { limit: 1 } as never)],
+  ['no option limit', (client) => client.delete(ALL, { limit: 1 } as never)],
   ['limit must be', (client) => client.keys(ALL, { limit: 1.5 })],
   ['timeoutMs must be', (client) => client.get('a', { timeoutMs: '5s' as never })],
   ['a comparison must be', () => key('a').version('>=' as never, 1)],

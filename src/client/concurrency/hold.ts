@@ -7,6 +7,7 @@
  */
 
 import { must } from '../../base/assert.ts';
+import { checkCalls, NO_ARGUMENTS } from '../arguments.ts';
 import {
   ClientError,
   deadlineError,
@@ -17,7 +18,7 @@ import {
 import type { Text } from '../kv/pairs.ts';
 import { rangeRequest } from '../kv/range.ts';
 import { type Condition, key as keyIs, pinned, rangeOperation, Txn } from '../kv/txn.ts';
-import { type CallOptions, checkOptions, checkTimeout } from '../options.ts';
+import { CALL_OPTIONS, type CallOptions, checkTimeout } from '../options.ts';
 import type { Requester, SubscribeOptions } from '../requester.ts';
 import { NEVER } from '../waits.ts';
 import { queuePrefix } from './election.ts';
@@ -157,13 +158,11 @@ export class Hold implements AsyncDisposable {
    * @throws `LeaseEndedError` if leadership was lost.
    */
   async proclaim(value: Text, options?: CallOptions): Promise<void> {
-    checkOptions('proclaim', options);
     if (!(await this.#entry.write(value, options))) throw this.#lost();
   }
 
   /** Releases the lock or leadership. `signal` aborts before the next contender can acquire it. */
   async release(options?: CallOptions): Promise<void> {
-    checkOptions('release', options);
     this.#entry.announceRelease();
     await (this.#isOwnLease ? this.#lease.revoke(options) : this.#entry.release(options));
   }
@@ -255,3 +254,9 @@ export class Hold implements AsyncDisposable {
     return Txn.on(this.#requester).if(this.isHeld());
   }
 }
+
+checkCalls('', Hold.prototype, {
+  isHeld: NO_ARGUMENTS,
+  proclaim: [1, CALL_OPTIONS],
+  release: [0, CALL_OPTIONS, 'anything'],
+});

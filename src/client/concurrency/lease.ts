@@ -9,8 +9,9 @@ import { inspect } from 'node:util';
 import { errors } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
 import type { LeaseId } from '../../base/types.ts';
+import { checkCalls } from '../arguments.ts';
 import { ClientError, expectClientError, LeaseEndedError } from '../errors.ts';
-import { type CallOptions, checkOptions } from '../options.ts';
+import { CALL_OPTIONS, type CallOptions } from '../options.ts';
 import type { Requester } from '../requester.ts';
 import { unaryMethods } from '../rpc.ts';
 import { reasonOf } from '../waits.ts';
@@ -84,7 +85,6 @@ export class Lease implements AsyncDisposable {
    * @throws `LeaseEndedError` if the lease has expired or was revoked.
    */
   async renew(options?: CallOptions): Promise<void> {
-    checkOptions('renew', options);
     this.#requester.waits.throwIfEnded(this.signal);
     const sentAt = this.#requester.waits.now();
     const request = { id: this.id as LeaseId };
@@ -97,7 +97,6 @@ export class Lease implements AsyncDisposable {
 
   /** Revokes the lease, which deletes its keys. It also succeeds if the lease is already gone. */
   async revoke(options?: CallOptions): Promise<void> {
-    checkOptions('revoke', options);
     this.#end(new LeaseEndedError('the lease was revoked'));
     // Retrying is safe: the server chose the ID, so a late attempt cannot revoke another lease.
     const retried = { ...options, repeatable: options?.repeatable ?? true, retriesSilently: true };
@@ -160,6 +159,11 @@ export class Lease implements AsyncDisposable {
     this.#ended.abort(reason);
   }
 }
+
+checkCalls('', Lease.prototype, {
+  renew: [0, CALL_OPTIONS],
+  revoke: [0, CALL_OPTIONS, 'anything'],
+});
 
 function expired(): LeaseEndedError {
   return new LeaseEndedError('the lease has expired or was revoked');

@@ -1,5 +1,6 @@
 /** Software transactional memory, with the serializable snapshot isolation of Go's default STM. */
 
+import { checkCalls, ONE_ARGUMENT } from '../arguments.ts';
 import { ClientError, CompactedError } from '../errors.ts';
 import {
   bytesOf,
@@ -128,3 +129,10 @@ class Attempt implements Stm {
     return keyTextOf(keyOf(key));
   }
 }
+
+checkCalls<Stm>('stm.', Attempt.prototype, {
+  get: ONE_ARGUMENT,
+  getBytes: ONE_ARGUMENT,
+  put: [2, ['lease']],
+  delete: ONE_ARGUMENT,
+});

@@ -2,6 +2,7 @@
 
 import { types } from 'node:util';
 import { DecodeError } from '../../codec/wire.ts';
+import { ONE_ARGUMENT, usedArguments } from '../arguments.ts';
 import { eventOf, type WatchEvent } from '../watch/events.ts';
 import { type KeyValue, pairOf } from './pairs.ts';
 
@@ -16,7 +17,8 @@ export function decodeKeyValue(encoded: Uint8Array): KeyValue;
 export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null;
 /** Decodes a key-value pair. TypeScript uses this last overload for `kvs.map(decodeKeyValue)`. */
 export function decodeKeyValue(encoded: Uint8Array): KeyValue;
-export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null {
+export function decodeKeyValue(encoded: Uint8Array | null, ...more: unknown[]): KeyValue | null {
+  usedArguments('decodeKeyValue', [encoded, ...more], ONE_ARGUMENT);
   return encoded === null ? null : decoded('decodeKeyValue needs a pair', pairOf, encoded);
 }
 
@@ -26,6 +28,8 @@ export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null {
  * @throws `TypeError` if the input is not an encoded event.
  */
 export function decodeWatchEvent(encoded: Uint8Array): WatchEvent {
+  // biome-ignore lint/complexity/noArguments: the signature has no place for unused arguments.
+  usedArguments('decodeWatchEvent', [...arguments], ONE_ARGUMENT);
   return decoded('decodeWatchEvent needs an event', eventOf, encoded);
 }
 

@@ -7,6 +7,7 @@ import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
 import { bytesFromKey, EMPTY_KEY, type Key, keyFromBytes, keyFromText } from '../../base/types.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
+import { unusedField } from '../arguments.ts';
 
 /** A key or value. Strings are encoded as UTF-8. */
 export type Text = string | Uint8Array;
@@ -140,28 +141,20 @@ export function rangeOf(target: Target): KeyRange {
   if (!('prefix' in target || 'from' in target)) {
     throw new TypeError('expected a key, { prefix } or { from, to }');
   }
-  if ('limit' in target && target.limit !== undefined)
-    throw new TypeError('pass limit in the options, not in the target');
+  const unused = unusedField(target, 'prefix' in target ? ['prefix'] : ['from', 'to']);
+  if (unused !== undefined) {
+    throw new TypeError(
+      `a range has no field ${unused}: give { prefix } or { from, to }, not both. ` +
+        "A limit, a revision or a watch's first revision goes in the options that follow it",
+    );
+  }
   if ('prefix' in target) {
-    // Reject `from` or `to` beside `prefix`. The caller meant a narrower range or a watch's start
-    // revision, and would silently get neither.
-    const { from, to } = target as { readonly from?: unknown; readonly to?: unknown };
-    if (from !== undefined || to !== undefined) {
-      throw new TypeError(
-        "give { prefix } or { from, to }, not both; a watch's first revision goes in its options",
-      );
-    }
     const prefix = keyOf(target.prefix);
     return { key: prefix === '' ? NO_END : prefix, rangeEnd: endOfPrefix(prefix) };
   }
   const from = keyOf(target.from);
   const key = from === '' ? NO_END : from;
-  if (target.to === undefined) {
-    // Unknown fields are refused, because a misspelt `to` would extend the range to the last key.
-    const unknown = Object.keys(target).find((name) => !['from', 'to', 'limit'].includes(name));
-    if (unknown === undefined) return { key, rangeEnd: NO_END };
-    throw new TypeError(`a range has no field ${unknown}: its end is \`to\``);
-  }
+  if (target.to === undefined) return { key, rangeEnd: NO_END };
   const rangeEnd = keyOf(target.to);
   // Reject empty ranges: on the wire, an empty range end would select the single key `from`.
   if (rangeEnd <= key) throw new RangeError('`to` must come after `from`');

@@ -48,7 +48,9 @@ export interface RangeOptions extends ReadOptions, Selection {
 }
 
 export const READ_OPTIONS = [...CALL_OPTIONS, 'revision', 'serializable'];
-export const RANGE_OPTIONS = [...READ_OPTIONS, 'limit', 'keysOnly', 'sortBy', 'order', 'pageSize'];
+/** The options that are part of a range request. */
+export const SELECTION = ['limit', 'keysOnly', 'sortBy', 'order', 'revision', 'serializable'];
+export const RANGE_OPTIONS = [...CALL_OPTIONS, ...SELECTION, 'pageSize'];
 
 const PAGE_SIZE = 1000;
 const TARGETS = {

@@ -13,12 +13,13 @@ import {
   type RequestOp,
   type ResponseOp,
 } from '../../codec/gen/etcdserverpb.ts';
-import { CALL_OPTIONS, type CallOptions, checkOptions, integer, oneOf } from '../options.ts';
+import { checkCalls, NO_ARGUMENTS, ONE_ARGUMENT, usedArguments } from '../arguments.ts';
+import { CALL_OPTIONS, type CallOptions, integer, oneOf } from '../options.ts';
 import type { Requester } from '../requester.ts';
 import { unaryMethods } from '../rpc.ts';
 import { bytesOf, type KeyValue, keyOf, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
 import type { FullKeyCompare } from './prefix.ts';
-import { RANGE_OPTIONS, rangeRequest, type Selection } from './range.ts';
+import { rangeRequest, SELECTION, type Selection } from './range.ts';
 
 /** Options of `put` and `op.put`. */
 export interface PutOptions {
@@ -44,9 +45,6 @@ export interface Operation<T> {
   /** Extracts the operation's result from its response. `commit` calls it. */
   readonly read: (response: ResponseOp['response']) => T;
 }
-
-export const PUT_OPTIONS = [...CALL_OPTIONS, 'lease', 'previous'];
-export const DELETE_OPTIONS = [...CALL_OPTIONS, 'previous'];
 
 /** A condition for `Txn.if`, created with `key` or `Hold.isHeld`. */
 export type Condition = Compare;
@@ -101,13 +99,11 @@ export const op = {
   /** Reads a range in one response. A number as `selection` is short for `{ limit }`. */
   range(target: Target, selection: number | Selection = {}): Operation<readonly KeyValue[]> {
     const options = typeof selection === 'object' ? selection : { limit: selection };
-    checkOptions('op.range', options, RANGE_OPTIONS);
     return rangeOperation(rangeRequest(target, options));
   },
   /** Writes a key. With the `previous` option, the result is the replaced pair, if any. */
   put(key: Text, value: Text, options: PutOptions = {}): Operation<KeyValue | null> {
     const request = putRequest(key, value, options);
-    checkOptions('op.put', options, PUT_OPTIONS);
     return {
       request: { request: { case: 'requestPut', value: request } },
       read: (response) => {
@@ -125,12 +121,31 @@ export const op = {
   },
 };
 
+checkCalls('op.', op, {
+  get: ONE_ARGUMENT,
+  range: [1, SELECTION, 'number'],
+  put: [2, ['lease', 'previous']],
+  delete: ONE_ARGUMENT,
+});
+
+const COMPARISONS = {
+  exists: NO_ARGUMENTS,
+  isMissing: NO_ARGUMENTS,
+  version: [2, []],
+  value: [2, []],
+  createRevision: [2, []],
+  modRevision: [2, []],
+  lease: [2, []],
+} as const;
+
 /**
  * Creates conditions on a key, for `Txn.if`. `exists` and `isMissing` test whether the key exists.
  * The other methods compare the `KeyValue` field of their name with a value. For a missing key, the
  * version, revisions and lease are 0, and every comparison of the value is false.
  */
 export function key(name: Text) {
+  // biome-ignore lint/complexity/noArguments: the signature has no place for unused arguments.
+  usedArguments('key', [...arguments], ONE_ARGUMENT);
   const compare = (sign: Sign, target: number, targetUnion: Compare['targetUnion']): Condition => ({
     ...rangeOf(name),
     result: oneOf('a comparison', sign, RESULTS),
@@ -139,7 +154,7 @@ export function key(name: Text) {
   });
   const version = (sign: Sign, value: number): Condition =>
     compare(sign, CompareTarget.VERSION, { case: 'version', value: integer('version', value) });
-  return {
+  const conditions = {
     /** True if the key exists. */
     exists: () => version('>', 0),
     /** True if the key does not exist. */
@@ -170,6 +185,8 @@ export function key(name: Text) {
           : lease) as LeaseId,
       }),
   };
+  checkCalls('key().', conditions, COMPARISONS);
+  return conditions;
 }
 
 /**
@@ -248,7 +265,6 @@ export class Txn<
    * @throws `etcdErrors.tooManyOps` if it exceeds the server's `--max-txn-ops`.
    */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
-    checkOptions('commit', options);
     const { conditions, done, otherwise } = this.#parts;
     const compare = conditions.map(compareOf);
     const request = { compare, success: requestsOf(done), failure: requestsOf(otherwise) };
@@ -268,6 +284,8 @@ export class Txn<
       : { succeeded: false, revision, results: results(otherwise) as Otherwise };
   }
 }
+
+checkCalls('', Txn.prototype, { if: null, do: null, else: null, commit: [0, CALL_OPTIONS] });
 
 const OPERATIONS = "operations such as op.put('a', '1')";
 
@@ -300,10 +318,6 @@ export function rangeOperation(value: RangeRequest): Operation<readonly KeyValue
 export function putRequest(name: Text, value: Text, options: PutOptions): PutRequest {
   const { lease = 0n, previous = false } = options;
   const id = leaseIdOf('option lease', lease);
-  // Ignoring `ttl` would silently create a key that never expires.
-  if ('ttl' in options) {
-    throw new TypeError('put has no ttl option: use { lease: await client.lease(10) }');
-  }
   return {
     key: keyOf(name),
     value: bytesOf(value),
@@ -315,7 +329,5 @@ export function putRequest(name: Text, value: Text, options: PutOptions): PutReq
 }
 
 export function deleteRequest(target: Target, options: DeleteOptions = {}): DeleteRangeRequest {
-  if (Object(options).limit !== undefined)
-    throw new TypeError('delete has no limit: it deletes the whole range');
   return { ...rangeOf(target), prevKv: options.previous ?? false };
 }

@@ -1,5 +1,6 @@
 /** List-then-watch: a local copy of a range, listed again whenever its watch cannot resume. */
 
+import { checkCalls, NO_ARGUMENTS, ONE_ARGUMENT } from '../arguments.ts';
 import { ClientError, lacksRevision, RevisionRollbackError } from '../errors.ts';
 import {
   isSamePair,
@@ -65,7 +66,7 @@ export class Mirror implements AsyncDisposable {
   /** @internal */
   static async open(requester: Requester, target: Target, options: MirrorOptions): Promise<Mirror> {
     const { signal, timeoutMs, onChange } = options;
-    if (typeof options === 'function' || (onChange != null && typeof onChange !== 'function')) {
+    if (onChange != null && typeof onChange !== 'function') {
       throw new TypeError('mirror takes its callback as { onChange: (event) => … }');
     }
     const mirror = new Mirror(requester, target, options);
@@ -212,6 +213,13 @@ export class Mirror implements AsyncDisposable {
     }
   }
 }
+
+checkCalls('mirror.', Mirror.prototype, {
+  get: ONE_ARGUMENT,
+  find: ONE_ARGUMENT,
+  entries: NO_ARGUMENTS,
+  close: null,
+});
 
 /** Copies `bytes`, so that a retained pair does not keep its whole response in memory. */
 function copyOf(bytes: Uint8Array): Uint8Array {

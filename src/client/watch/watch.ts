@@ -2,6 +2,7 @@
 
 import { crc32c } from '../../base/crc32c.ts';
 import { bytesFromKey, type Key } from '../../base/types.ts';
+import { checkCalls, NO_ARGUMENTS } from '../arguments.ts';
 import { ClientError, CompactedError, RevisionRollbackError } from '../errors.ts';
 import { type KeyValue, pairOf, rangeOf, type Target, type Text } from '../kv/pairs.ts';
 import { readRange, revisionOf } from '../kv/range.ts';
@@ -196,3 +197,10 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     }
   }
 }
+
+checkCalls('watcher.', Watcher.prototype, {
+  ready: NO_ARGUMENTS,
+  next: NO_ARGUMENTS,
+  return: null,
+  close: null,
+});
