@@ -57,6 +57,7 @@ export {
   type LinkFault,
   startCluster,
 } from './kit/embed/cluster.ts';
+export { EmbeddedOnlyError } from './kit/embed/embedded-only-error.ts';
 export type { DiskFault } from './kit/embed/faults/disk.ts';
 export type { ServerLog } from './kit/embed/group/server-logs.ts';
 export type { ExpiredLease, ExpireOptions } from './kit/embed/leases/expiry.ts';
@@ -82,7 +83,6 @@ export type { Difference, Seed, SeedValue } from './kit/embed/state/contents.ts'
 export type { AuthOptions, AuthUser } from './kit/embed/state/credentials.ts';
 export type { KeyScope } from './kit/embed/state/key-scope.ts';
 export { UnhitFaultError } from './kit/embed/unhit-fault-error.ts';
-export { EmbeddedOnlyError } from './kit/embedded-only/error.ts';
 export type { SimulationFault } from './kit/simulation/fault-kinds.ts';
 export type {
   SimulationClock,

@@ -4,7 +4,7 @@ import { afterEach, beforeEach, test } from 'node:test';
 import { useCluster } from 'etcd-node/node-test'; // or etcd-node/jest, or etcd-node/vitest
 import { startInstance } from './registry.js';
 
-const kit = useCluster();
+const kit = useCluster({ program: '' });
 const instances = [];
 let api;
 

@@ -151,9 +151,10 @@ function shapeOf(schema: Schema): string {
 }
 
 function describe(schema: Schema): string {
+  const values = schema.enum?.flatMap((value) => (value === null ? [] : code(value || '""')));
   const parts = [
     schema.description,
-    schema.enum && `one of ${schema.enum.filter(Boolean).map(code).join(', ')}`,
+    values && `one of ${values.join(', ')}`,
     schema.minimum !== undefined && `at least ${schema.minimum}`,
     schema.maximum !== undefined && `at most ${schema.maximum}`,
   ];

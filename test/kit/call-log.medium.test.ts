@@ -103,6 +103,7 @@ describe('the call log', () => {
     etcd.fail({ key: 'a' });
     expect((await gatewayPut(etcd, 'a')).status).toBe(503);
     expect(() => etcd.calls()).toThrow('callLogSize is 0');
+    expect(etcd.callLog().text).toBe('(calls are not recorded, because callLogSize is 0)\n');
   });
 
   it.each([

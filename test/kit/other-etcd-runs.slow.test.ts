@@ -12,7 +12,7 @@ import type * as api from '../../src/index.ts';
 import { EmbeddedOnlyError, startCluster, startEtcd } from '../../src/index.ts';
 import { ETCD_3_7, script } from '../support/etcd-programs.ts';
 import { gatewayPut } from '../support/post.ts';
-import { JEST, RUNNERS, runnerProject } from '../support/runners.ts';
+import { RUNNERS, runnerProject } from '../support/runners.ts';
 import { spyOnWarnings } from '../support/warnings.ts';
 
 const SOON = { timeout: 20_000 };
@@ -127,7 +127,6 @@ describe('what needs the embedded server', () => {
       () => each.hold(),
       () => each.calls(),
       () => each.waitForCall(),
-      () => each.callLog(),
       () => each.expireLeases({ key: 'a', notifyHolder: true }),
     ]);
     const state = [cluster, member].flatMap((each) => [
@@ -160,69 +159,55 @@ describe('what needs the embedded server', () => {
     expect(startCluster(2, { program, ...options })).rejects.toThrow(EmbeddedOnlyError),
   );
 
-  const SUITE = `import { afterEach, describe, it } from 'node:test';
+  it('does not include the call log, which has the faults and says what it lacks', async () => {
+    await using etcd = await startEtcd({ program });
+    const link = await etcd.link({ name: 'a' });
+    link.cut().optional();
+    for (const each of [etcd, link]) {
+      expect(each.callLog().text).toMatch(/^\(calls are not recorded.*-- a\.cut\(\)/s);
+    }
+  });
+
+  const SUITE = `import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { simulate } from 'etcd-node';
 import { clusterTest, test, useEtcd } from 'etcd-node/node-test';
-const swallow = (fn) => { try { fn(); } catch {} };
-const boom = () => { throw new Error('on purpose'); };
+const counts = async ({ etcd, client }) => {
+  await client.put('a', '1');
+  assert.equal(etcd.calls({ method: 'put' }).length, 1);
+};
 
 test('ok: a fixture', ({ client }) => client.put('a', '1'));
-test('skip: a call', ({ etcd }) => void etcd.fail());
-test('skip: a caught call beside an unhit fault', async ({ etcd }) => {
-  (await etcd.link()).cut();
-  swallow(() => etcd.hold());
-});
-clusterTest('skip: an option', { time: 'manual' }, ({ client }) => client.get('a'));
-test('bad: a fixture', ({ etcd }) => boom());
+test('bad: a fixture that counts calls', counts);
+test('ok: a fixture that stays embedded', { program: '' }, counts);
+clusterTest('bad: an option', { time: 'manual' }, ({ client }) => client.get('a'));
 describe('hooks', () => {
   const kit = useEtcd();
-  it('skip: a call in a plain test', () => void kit.etcd.fail());
-  it('skip: a caught call in a plain test', () => swallow(() => kit.etcd.calls()));
-  it('ok: the next plain test', () => kit.client.put('a', '1'));
-  describe('a cleanup', () => {
-    afterEach(() => swallow(() => kit.etcd.calls()));
-    it('bad: before a call in the cleanup', boom);
-    it('skip: a call in the cleanup', () => {});
+  it('bad: counts calls', () => counts(kit));
+  it('ok: reads the log', () => assert.match(kit.etcd.callLog().text, /not recorded/));
+  it('bad: has the log in its message', () => assert.fail(kit.etcd.callLog().text));
+  it('bad: catches a refusal, and fails later', () => {
+    assert.throws(() => kit.etcd.calls());
+    assert.fail('on purpose');
   });
 });
-describe('manual time', () => {
-  const kit = useEtcd({ time: 'manual' });
-  it('skip: an option of the suite', () => kit.client.put('a', '1'));
-});`;
-  const SIMULATION = `import { it } from 'node:test';
-import { simulate } from 'etcd-node';
-it('skip: a simulation', () => simulate({ workers: [({ client }) => client.get('a')] }));`;
-  const OTHER_VERSIONS = ['jest@29.7.0', 'vitest@4.1.12'];
+describe('embedded hooks', () => {
+  const kit = useEtcd({ program: '' });
+  it('ok: stays embedded', () => counts(kit));
+});
+const simulation = { seeds: 1, duration: '1s', faults: [], workers: [({ client }) => client.get('a')] };
+it('ok: a simulation', () => simulate(simulation).then(() => {}));
+it('bad: a simulation', () => simulate({ ...simulation, check: () => false }).then(() => {}));`;
 
-  for (const runner of [...RUNNERS, ...OTHER_VERSIONS]) {
-    const tags = RUNNERS.includes(runner) ? [] : ['ci-long'];
-    it(`is skipped under ${runner}, and other tests keep their results`, { tags }, async () => {
-      await using project = await runnerProject(runner, { 'a.test.js': SUITE });
-      const { passed, skipped, failed, output } = await project.run({ ETCD_NODE_PROGRAM: program });
-      const titles = (kind: string) => SUITE.match(RegExp(`${kind}: [^']+`, 'g'));
-      expect([passed, skipped, failed], output).toEqual(['ok', 'skip', 'bad'].map(titles));
-      expect(output).toMatch(/etcd's log:\n\{"level".*\.go:/s);
-
-      const passing = SUITE.replace(/^.*'bad: .*$/gm, "it('ok: none', () => {});");
-      writeFileSync(join(project.cwd, 'a.test.js'), project.adapt(passing));
-      expect(await project.run({ ETCD_NODE_PROGRAM: program })).toMatchObject({ code: 0 });
-    });
-
-    it(`includes a simulation under ${runner}`, { tags }, async () => {
-      await using project = await runnerProject(runner, { 'a.test.js': SIMULATION });
-      const { code, passed, skipped, output } = await project.run({ ETCD_NODE_PROGRAM: program });
-      expect([code, passed, skipped.length], output).toEqual([0, [], 1]);
-    });
-  }
-
-  it("is skipped in Jest's concurrent tests, and fails in their tables", async () => {
-    const source = `import { test } from 'etcd-node/jest';
-      test.concurrent('ok', ({ client }) => client.put('a', '1'));
-      test.concurrent('skip', async ({ etcd }) => etcd.fail());
-      test.concurrent.each([1])('row', async (_, { etcd }) => etcd.fail());`;
-    await using project = await runnerProject(JEST, { 'a.test.js': source });
+  it.each(RUNNERS)('fails its test under %s, unless that stays embedded', async (runner) => {
+    await using project = await runnerProject(runner, { 'a.test.js': SUITE });
     const { output, ...results } = await project.run({ ETCD_NODE_PROGRAM: program });
-    expect(results, output).toMatchObject({ passed: ['ok'], skipped: ['skip'], failed: ['row'] });
-    expect(output).toContain('"skip" is skipped: fail() needs the embedded server');
+    const [passed, failed] = ['ok', 'bad'].map((kind) =>
+      SUITE.match(RegExp(`${kind}: [^']+`, 'g')),
+    );
+    expect(results, output).toEqual({ code: 1, passed, failed, skipped: [] });
+    expect(output).toMatch(/calls\(\) needs the embedded server.* the option program: ''/);
+    expect(output).toMatch(/etcd's log:\n\{"level".*\.go:/s);
   });
 });
 

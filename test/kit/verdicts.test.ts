@@ -332,7 +332,7 @@ it.each([
     onTestFinished(() => void vi.restoreAllMocks());
     const etcdOptions = { ...options, unhitFaults: 'fail' };
     const test = { name: 'a test', body: inject('body'), etcdOptions, origin: new Error() };
-    const run = new TestRun(start, test as never, null);
+    const run = new TestRun(start, test as never);
     onTestFinished(() => run.close());
     await expect(run.execute([inject('hook') as never])).rejects.toThrow(
       /hook.* was never hit.*body/s,
@@ -350,7 +350,7 @@ it.each(['beforeEach', 'body', 'afterEach', 'done'])(
     // A function that waits for a done callback would pass before its assertions have run.
     const body = culprit === 'done' ? (_fixtures: unknown, _done: unknown) => {} : step('body');
     const test = { name: 'a test', body, etcdOptions: {}, origin: new Error() };
-    const run = new TestRun(memberFixtures, test as never, null);
+    const run = new TestRun(memberFixtures, test as never);
     onTestFinished(() => run.close());
     const hooks = ['first', 'beforeEach', 'last'].map(step);
     const whole = run.execute(hooks).then(() => run.tearDown(step('afterEach')));
@@ -891,9 +891,7 @@ describe('with a fault that was never hit', () => {
     await expect(
       provide(start as never, defaults, context as never, async () => {}),
     ).rejects.toThrow('never hit');
-    expect(start.mock.calls).toEqual([
-      [{ time: 'manual', behaveAs: '3.7', unhitFaults: 'fail' }, expect.any(Function)],
-    ]);
+    expect(start.mock.calls).toEqual([[{ time: 'manual', behaveAs: '3.7', unhitFaults: 'fail' }]]);
   });
 
   it("the last hook of Vitest's useEtcd fails", async () => {
@@ -951,7 +949,7 @@ describe('with a fault that was never hit', () => {
     await expect(native.afterEach.mock.lastCall?.[0](context)).rejects.toThrow('the hook failed');
     expect([options, start.mock.lastCall, done.join()]).toEqual([
       { plan: 2, timeout: 50 },
-      [{ behaveAs: '3.7' }, expect.any(Function)],
+      [{ behaveAs: '3.7' }],
       'first,second,body',
     ]);
   });

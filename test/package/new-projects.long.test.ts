@@ -122,7 +122,6 @@ describe("the first page's failover test on Go's etcd", async () => {
       passed: /# pass 1\n.*# skipped 0/s,
       mistake: ['.catch(() => {})', '.catch(() => (isStopped = true))'],
       embeddedOnly: ['await kit.cluster.leader(); //', 'kit.cluster.fail(); //'],
-      skipped: /# pass 0\n.*# (skipped|todo) 1/s,
     },
     {
       language: 'python',
@@ -132,7 +131,6 @@ describe("the first page's failover test on Go's etcd", async () => {
       passed: /1 passed/,
       mistake: ['suppress(Etcd3Exception)', 'suppress()'],
       embeddedOnly: ['etcd_cluster.leader()  #', 'etcd_cluster.fail()  #'],
-      skipped: /1 skipped/,
     },
     {
       language: 'go',
@@ -147,7 +145,6 @@ describe("the first page's failover test on Go's etcd", async () => {
         '\t\t} else {\n\t\t\tcancel()\n\t\t\treturn\n\t\t}\n\t\tcancel()',
       ],
       embeddedOnly: ['cluster.Leader(t) //', 'cluster.Fail(t, etcdtest.CallFault{}) //'],
-      skipped: /--- SKIP/,
     },
   ] as const;
 
@@ -175,10 +172,10 @@ describe("the first page's failover test on Go's etcd", async () => {
       });
     });
 
-    it('is skipped with the reason if it needs the embedded server', async () => {
-      const output = await runOn(ETCD_3_7, each.embeddedOnly);
-      expect(output).toMatch(each.skipped);
-      expect(output).toContain('fail() needs the embedded server');
+    it('fails with the reason if it needs the embedded server', async () => {
+      await expect(runOn(ETCD_3_7, each.embeddedOnly)).rejects.toMatchObject(
+        failure('stdout', 'fail() needs the embedded server'),
+      );
     });
 
     it('fails if the program is missing, even after a pass on the embedded server', async () => {

@@ -13,7 +13,9 @@ const ID = /\b[\da-f]{10,16}\b/g;
 it('the test-a-service tutorial runs and prints the output that it shows', {
   timeout: PAGE_MS_MAX,
 }, async () => {
-  await expectTutorial('test-a-service', DURATION);
+  // Its tests must also pass in a suite that runs on Go's etcd.
+  const program = await referenceProgram('etcd');
+  await expectTutorial('test-a-service', DURATION, `export ETCD_NODE_PROGRAM='${program}'`);
 });
 
 it("the add-a-member tutorial runs against Go's etcd and prints the output that it shows", {

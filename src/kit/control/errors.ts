@@ -11,7 +11,7 @@ export const STATUSES = {
   422: 'The store or cluster is closed or reset, but a fault has tested nothing, so the test must fail',
   429: 'A limit is reached',
   500: 'A bug in the server',
-  501: 'The operation needs the embedded server, but the members are another program, so the test is to be skipped',
+  501: 'The operation needs the embedded server, but the members are another program. The field program can keep them embedded',
   504: 'The operation has not finished in time, and is still running',
 } as const;
 

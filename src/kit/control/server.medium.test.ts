@@ -236,7 +236,7 @@ describe('the control API refuses', async () => {
     expect(await send('POST', path, body)).toEqual(refusal(400, text));
   });
 
-  it.each(['seed', 'dataDir', 'walDir', 'certFile', 'listenClientUrls', 'host'])(
+  it.each(['seed', 'dataDir', 'walDir', 'certFile', 'listenClientUrls', 'host', 'program'])(
     'a request that sets a file path or network address through the field %s',
     async (field) => {
       const body = { [field]: 'package.json' };

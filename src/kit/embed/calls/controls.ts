@@ -49,7 +49,7 @@ export abstract class ScopedCalls implements CallControls {
     this.#after = scope.link === undefined ? 0 : calls.log.lastId;
   }
 
-  /** Returns the source of `callLog().unhitFaults`, which also works if the log is off. */
+  /** Returns the source of `callLog().unhitFaults`. */
   static unhitFaultsOf(controls: CallControls): UnhitFaults {
     assert(#calls in controls, 'the controls are in this thread');
     return controls.#calls.unhit;
@@ -111,11 +111,17 @@ export abstract class ScopedCalls implements CallControls {
   }
 
   callLog(options: { readonly last?: number } = {}): CallLog {
-    this.#checkVisible('callLog()');
     checkFields('callLog()', options, { last: 'a number' });
     checkCount('last', options.last ?? 0, 0);
-    this.#calls.log.checkEnabled();
-    return { ...this.#calls.log.read(options.last), unhitFaults: this.#calls.unhit.list() };
+    const log = this.#calls.log.read(options.last);
+    return { ...log, text: this.#gapText() + log.text, unhitFaults: this.#calls.unhit.list() };
+  }
+
+  /** Says why the log has no calls, so that a reader does not conclude that there were none. */
+  #gapText(): string {
+    const { program } = this.#source.plan;
+    if (!this.#calls.log.isEnabled) return '(calls are not recorded, because callLogSize is 0)\n';
+    return program === null ? '' : `(calls are not recorded, because the members run ${program})\n`;
   }
 
   /** Logs a fault that the method `name` has injected. */

@@ -55,8 +55,8 @@ export interface CallControls {
   /**
    * Returns the log of the whole store or cluster, including faults and leader changes. It also
    * works after `close`. `last` limits the number of entries; by default all are returned.
-   *
-   * @throws `ValueError` if `callLogSize` is 0.
+   * On another program, or if `callLogSize` is 0, it has no calls, and its text says so. To count
+   * calls, use `calls`, which throws in those cases.
    */
   callLog(options?: { readonly last?: number }): CallLog;
 }

@@ -1,6 +1,6 @@
 /** Adapts the options of a store or cluster to another program, or refuses them. */
 
-import { EmbeddedOnlyError } from '../../embedded-only/error.ts';
+import { EmbeddedOnlyError } from '../embedded-only-error.ts';
 import { isSecure, LOG_SETTINGS, type Plan } from '../options.ts';
 import type { Program } from './program.ts';
 

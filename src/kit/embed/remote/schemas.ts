@@ -121,6 +121,10 @@ export const OPTIONS = fields({
     { ...COUNT, maximum: ORDER_SEED_MAX },
     'the seed for the orders that etcd does not promise; default random',
   ),
+  program: about(
+    { type: 'string', enum: [''] },
+    "the empty string keeps the members embedded; default the server's --etcd",
+  ),
   downtime: about(DURATION, 'how long restart keeps a member away; default as long as etcd takes'),
   unhitFaults: about(
     { type: 'string', enum: VERDICTS },

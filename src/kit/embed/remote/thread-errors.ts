@@ -7,7 +7,7 @@ import { BootstrapError } from '../../../replica/bootstrap/bootstrap.ts';
 import { ListenError } from '../../../server/front/listener.ts';
 import { EngineError } from '../../../storage/errors.ts';
 import { TlsError } from '../../../tls/material.ts';
-import { EmbeddedOnlyError } from '../../embedded-only/error.ts';
+import { EmbeddedOnlyError } from '../embedded-only-error.ts';
 import { UnhitFaultError } from '../unhit-fault-error.ts';
 
 /** Subclasses precede their base classes, because the first `instanceof` match is used. */

@@ -4,8 +4,7 @@
  */
 
 import { ValueError } from '../../../base/value-error.ts';
-import { type Block, type CircusTest, circusState } from '../../embedded-only/circus.ts';
-import { type Skip, skipUnderJest } from '../../embedded-only/skip.ts';
+import { type Block, type CircusTest, circusState } from './circus.ts';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
 import type { Suite } from './suite.ts';
 import { keepOpen, type Start, TestRun } from './test-run.ts';
@@ -52,7 +51,6 @@ export function jestHooks(suite: Suite): void {
       name: test.name,
       isRunning: () => runningTest() === test,
       failure: () => test.errors.flat().find(Boolean),
-      skip: (reason) => skipUnderJest(test, reason),
     });
   });
   afterEachBody(() => suite.endBody());
@@ -90,9 +88,7 @@ function chain(start: Start, modifiers: Modifiers): object {
     (name: string, ...args: unknown[]): void => {
       const test = readDeclaration(name, args, OPTIONS);
       const native = nativeTest({ ...test.runnerOptions, ...modifiers });
-      const run = modifiers.concurrent
-        ? concurrently(start, test, table !== undefined)
-        : inSequence(start, test);
+      const run = modifiers.concurrent ? concurrently(start, test) : inSequence(start, test);
       const { timeout } = test.runnerOptions;
       if (table === undefined) native(name, () => run(), timeout);
       else native.each(...table)(name, run, timeout);
@@ -117,13 +113,9 @@ function inSequence(start: Start, test: Declaration): Callback {
   globals().afterAll?.(closeCurrent);
   return async (...row) => {
     await closeCurrent();
-    current = new TestRun(start, test, skipOf(runningTest()));
+    current = new TestRun(start, test);
     await current.execute(setUps.splice(0), row);
   };
-}
-
-function skipOf(test: CircusTest | null | undefined): Skip | null {
-  return test ? (reason) => skipUnderJest(test, reason) : null;
 }
 
 function closeCurrent(): Promise<void> | undefined {
@@ -133,17 +125,13 @@ function closeCurrent(): Promise<void> | undefined {
 }
 
 /** Wraps a concurrent test to close its own etcd, because Jest runs no per-test hooks for it. */
-function concurrently(start: Start, test: Declaration, isTable: boolean): Callback {
+function concurrently(start: Start, test: Declaration): Callback {
   const unfinished = new Set<TestRun>();
   globals().afterAll?.(() => Promise.all([...unfinished].map((run) => run.close())));
-  // The running test may be another one, so this finds its own by its place in the block.
-  const { children = [] } = circusState()?.currentDescribeBlock ?? {};
-  const index = children.length;
   return async (...row) => {
     // Jest 30 loads no module once any concurrent test has ended, so load the client's now.
     await (await import('../../../client/transport/channel.ts')).loadGrpc();
-    const entry = isTable ? undefined : (children[index] as CircusTest | undefined);
-    const run = new TestRun(start, test, skipOf(entry));
+    const run = new TestRun(start, test);
     unfinished.add(run);
     try {
       await run.execute([], row);

@@ -3,7 +3,6 @@
 import { createHook } from 'node:async_hooks';
 import * as native from 'node:test';
 import { compileFunction } from 'node:vm';
-import { skipUnderNode } from '../../embedded-only/skip.ts';
 import { type Callback, checkSetUp, type Declaration, readDeclaration } from './declaration.ts';
 import type { Suite } from './suite.ts';
 import { keepOpen, type Start, TestRun } from './test-run.ts';
@@ -57,7 +56,6 @@ export function nodeHooks(suite: Suite): void {
     await suite.begin({
       name: context.name,
       isRunning: () => owner === context,
-      skip: (reason) => skipUnderNode(context, reason),
       failure: () => {
         const error: Error | null = Reflect.get(context, 'error');
         return error?.cause ?? error ?? undefined;
@@ -99,7 +97,7 @@ async function execute(
   test: Declaration,
   context: native.TestContext,
 ): Promise<void> {
-  const run = new TestRun(start, test, (reason) => context.skip(reason), context);
+  const run = new TestRun(start, test, context);
   runs.set(context, run);
   onBodyEnd(context, () => run.endBody());
   const close = (): Promise<void> => run.close(Reflect.get(context, 'error'));

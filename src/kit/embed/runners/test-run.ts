@@ -1,7 +1,6 @@
 /** Runs one attempt of a test with its etcd under Jest or `node:test`, which lack fixtures. */
 
 import { ValueError } from '../../../base/value-error.ts';
-import type { Skip } from '../../embedded-only/skip.ts';
 import type { EtcdCluster } from '../cluster.ts';
 import {
   type ClusterFixture,
@@ -19,18 +18,15 @@ interface Running<Fixtures> extends Started<Etcd | EtcdCluster> {
   readonly fixtures: Fixtures;
 }
 
-export type Start<Fixtures = unknown> = (options: object, skip: Skip) => Promise<Running<Fixtures>>;
+export type Start<Fixtures = unknown> = (options: object) => Promise<Running<Fixtures>>;
 
-export async function memberFixtures(options: object, skip?: Skip): Promise<Running<Fixture>> {
-  const started = await startLogged(options, skip);
+export async function memberFixtures(options: object): Promise<Running<Fixture>> {
+  const started = await startLogged(options);
   return { ...started, fixtures: { etcd: started.etcd, client: started.etcd.client } };
 }
 
-export async function clusterFixtures(
-  options: object,
-  skip?: Skip,
-): Promise<Running<ClusterFixture>> {
-  const started = await startLoggedCluster(options, skip);
+export async function clusterFixtures(options: object): Promise<Running<ClusterFixture>> {
+  const started = await startLoggedCluster(options);
   return { ...started, fixtures: { cluster: started.etcd, client: started.etcd.client } };
 }
 
@@ -47,23 +43,14 @@ export class TestRun {
   readonly #context: readonly unknown[];
   #isFinished = false;
 
-  constructor(start: Start, test: Declaration, skip: Skip | null, ...context: unknown[]) {
+  constructor(start: Start, test: Declaration, ...context: unknown[]) {
     this.#test = test;
-    this.#attempt = new Attempt(
-      test.name,
-      test.origin,
-      (own) => start(test.etcdOptions, own),
-      skip,
-    );
+    this.#attempt = new Attempt(test.name, test.origin, () => start(test.etcdOptions));
     this.#context = context;
   }
 
   /** Runs the `beforeEach` hooks and the test. etcd stays open for the hooks that follow. */
   async execute(setUps: readonly Callback[], row: readonly unknown[] = []): Promise<void> {
-    await this.#execute(setUps, row).catch((error: unknown) => this.#fail(error));
-  }
-
-  async #execute(setUps: readonly Callback[], row: readonly unknown[]): Promise<void> {
     const { body, etcdOptions } = this.#test;
     const running = await this.#attempt.starting;
     try {
@@ -97,13 +84,8 @@ export class TestRun {
       await this.#call(hook, running.fixtures);
     } catch (error) {
       this.#attempt.report(error);
-      this.#fail(error);
+      throw error;
     }
-  }
-
-  /** The errors of a skipped test only follow from its early end. */
-  #fail(error: unknown): void {
-    if (!this.#attempt.isSkipped) throw error;
   }
 
   /** Closes etcd. `failure` is the test's error, if the runner exposes it. */
