@@ -205,7 +205,7 @@ it('bad: a simulation', () => simulate({ ...simulation, check: () => false }).th
     const [passed, failed] = ['ok', 'bad'].map((kind) =>
       SUITE.match(RegExp(`${kind}: [^']+`, 'g')),
     );
-    expect(results, output).toEqual({ code: 1, passed, failed, skipped: [] });
+    expect(results, output).toMatchObject({ code: 1, passed, failed, skipped: [] });
     expect(output).toMatch(/calls\(\) needs the embedded server.* the option program: ''/);
     expect(output).toMatch(/etcd's log:\n\{"level".*\.go:/s);
   });

@@ -58,8 +58,12 @@ describe.each(['useEtcd', 'useCluster'])('unhitFaults of %s', (name) => {
     vi.spyOn(process.stderr, 'write').mockReturnValue(true);
     onTestFinished(() => void vi.restoreAllMocks());
     onTestFinished(() => suite.close());
-    await suite.begin({ name, isRunning: () => true, failure: () => undefined, skip: vi.fn() });
-    return { server: suite.server, check: () => suite.check() };
+    await suite.begin({ name, isRunning: () => true, failure: () => undefined });
+    const check = (): Promise<void> => {
+      suite.endBody();
+      return suite.check();
+    };
+    return { server: suite.server, check };
   }
 
   it('fails by default, even if the fault was cleared, and faults before and after it were hit', async () => {

@@ -30,7 +30,8 @@ const REPORTER = `export default async function* (events) {
   for await (const { type, data } of events) {
     if (!/^test:(pass|fail)/.test(type) || data.details.type === 'suite') continue;
     const status = data.skip || data.todo ? 'skipped' : type.slice(5) + 'ed';
-    assertionResults.push({ title: data.name, status });
+    const failureMessages = [String(data.details.error?.cause ?? '')];
+    assertionResults.push({ title: data.name, status, failureMessages });
   }
   yield JSON.stringify({ testResults: [{ assertionResults }] });
 }`;
@@ -96,7 +97,7 @@ export async function runnerProject(runner: string, files: Readonly<Record<strin
         throw error;
       });
       const report = await readFile(join(cwd, 'results.json'), 'utf8').catch(() => '');
-      const tests: { title: string; status: string }[] =
+      const tests: { title: string; status: string; failureMessages: string[] }[] =
         report === '' ? [] : JSON.parse(report).testResults[0].assertionResults;
       const titles = (wanted: string) =>
         tests.flatMap(({ title, status }) => (status === wanted ? [title] : []));
@@ -106,6 +107,9 @@ export async function runnerProject(runner: string, files: Readonly<Record<strin
         passed: titles('passed'),
         failed: titles('failed'),
         skipped: [...titles('skipped'), ...titles('pending')],
+        messages: Object.fromEntries(
+          tests.map((each) => [each.title, each.failureMessages.join()]),
+        ),
       };
     },
     [Symbol.asyncDispose]: () => rm(root, { recursive: true }),

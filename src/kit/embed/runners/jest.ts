@@ -64,14 +64,16 @@ function runningTest(): CircusTest | null | undefined {
 
 /**
  * Runs `fn` before all `afterEach` hooks of the current block's tests, and perhaps again. Jest begins
- * with the innermost block, so the hook goes to the front of each, once all have been declared.
+ * with the innermost block, so the hook moves to the front of each, once all have been declared.
+ *
+ * Safety: if the hook cannot be moved, `fn` must not run at all, or a late call would hide that.
  */
 function afterEachBody(fn: () => void): void {
-  globals().afterEach?.(fn);
+  globals().afterEach?.(() => hook && fn());
   const outer = circusState()?.currentDescribeBlock;
-  const hook = outer?.hooks?.at(-1);
+  const hook: unknown = outer?.children && outer.hooks?.pop();
   const putFirst = ({ hooks, children = [] }: Block = {}): void => {
-    hooks?.unshift(hook);
+    if (hook) hooks?.unshift(hook);
     children.forEach(putFirst);
   };
   globals().beforeAll?.(() => putFirst(outer));

@@ -65,8 +65,9 @@ export function nodeHooks(suite: Suite): void {
   });
   native.afterEach((context) => {
     if (context !== owner) return;
+    // If this is the first hook, `onBodyEnd` has only just queued its call, which must come first.
+    const verdict = Promise.resolve().then(() => suite.check());
     // Node skips the hooks that follow a failed one, so the test's last hook reports the verdict.
-    const verdict = suite.check();
     verdict.catch(() => undefined);
     owner.after(() => suite.close().then(() => verdict));
   });
