@@ -49,6 +49,7 @@ export type {
   CallLog,
   CallLogEvent,
   CallWaitOptions,
+  Outage,
   UnhitFault,
 } from './kit/embed/calls/types.ts';
 export {

@@ -12,7 +12,9 @@ async function inMemory(): Promise<Subject> {
   const cluster = await startCluster(1, { memory: true });
   return {
     url: must(cluster.clientUrls[0], 'a URL'),
-    stop: () => cluster.stop('m1'),
+    stop: async () => {
+      await cluster.stop('m1');
+    },
     start: async () => {
       await cluster.restart('m1');
     },

@@ -257,7 +257,7 @@ describe("advance() past a lease's expiry, after which a standby claims its jobs
   ])('%s %i jobs', async (_, jobs, expected) => {
     const warnings = spyOnWarnings(BUSY);
     await using etcd = await startEtcd({ behaveAs: '3.7', time: 'manual' });
-    const client = new Etcd3({ hosts: [...etcd.clientUrls] });
+    const client = new Etcd3({ hosts: etcd.clientUrls });
     onTestFinished(() => client.close());
     await client.lease(5, { autoKeepAlive: false }).put('leader').value('');
     const watcher = await client.watch().key('leader').create();

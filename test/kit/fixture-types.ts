@@ -1,4 +1,6 @@
 // The type check compiles these forms of the fixtures. fixtures.slow.test.ts runs them.
+import { Etcd3 } from 'etcd3';
+import type { ClientLink, Etcd, EtcdCluster, EtcdInThread, ThreadLink } from '../../src/index.ts';
 import * as jest from '../../src/jest.ts';
 import * as node from '../../src/node-test.ts';
 import * as vitest from '../../src/vitest.ts';
@@ -33,3 +35,7 @@ for (const { useEtcd, useCluster } of [jest, node, vitest]) {
   useEtcd({ behaveAs: '3.7' }).etcd.heal();
   useCluster({ size: 5, unhitFaults: 'ignore' }).cluster.heal();
 }
+
+// etcd3 refuses a readonly array.
+declare const endpoint: Etcd | EtcdCluster | ClientLink | EtcdInThread | ThreadLink;
+new Etcd3({ hosts: endpoint.clientUrls }).close();

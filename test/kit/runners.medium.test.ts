@@ -180,7 +180,7 @@ describe('the fixture options unhitFaults and behaveAs', () => {
       const lines: string[] = stdout.match(/^\[".*/gm) ?? [];
       expect(Object.fromEntries(lines.map((line) => JSON.parse(line))), stderr).toEqual({
         fails: expect.stringMatching(NEAR),
-        'has no log': expect.stringMatching(/never hit, so it tested nothing.$/),
+        'has no log': expect.stringMatching(/never hit, so it tested nothing\..*$/),
         ignores: '',
         hits: '',
         'is as etcd': '',

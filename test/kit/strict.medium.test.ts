@@ -45,7 +45,7 @@ describe.each([
     await etcd.reset();
     await (await etcd.hold({ key: 'excused' })).optional();
     await etcd.fail({ key: 'needed' });
-    await expect(etcd.close()).rejects.toThrow(/^The fault \S*needed.*nothing\.$/);
+    await expect(etcd.close()).rejects.toThrow(/^The fault \S*needed.*nothing\..*$/);
   });
 
   it('counts no hit that its own client hid by a retry, even without a call log', async () => {
@@ -431,8 +431,10 @@ it('the control API closes or resets a store, and then responds with a 422', asy
   await post(`${path}/heal`);
   await post(`${(await post(`${path}/fail`)).path}/optional`);
   await post(`${path}/reset`);
-  await post(`${path}/crash`);
-  expect((await get(path)).unhitFaults).toMatchObject([{ path, cause: 'default.crash()' }]);
+  const { outage } = await post(`${path}/crash`);
+  expect((await get(path)).unhitFaults).toMatchObject([
+    { path: outage, cause: `${path}/crash {}` },
+  ]);
   const refusal = (text: string) => ({
     status: 422,
     body: { error: expect.stringContaining(text) },

@@ -4,13 +4,14 @@ import { expect } from 'vitest';
 /** The union of the fields with which the control API describes its resources. */
 export interface Described {
   readonly path: string;
-  readonly clientUrls: readonly string[];
+  readonly clientUrls: string[];
   readonly name: string;
   readonly names: readonly string[];
   readonly hits: number;
   readonly keys: Readonly<Record<string, unknown>>;
   readonly ca: string;
   readonly unhitFaults: readonly Described[];
+  readonly outage: string;
   readonly error: string;
 }
 

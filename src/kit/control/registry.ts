@@ -6,7 +6,7 @@ import { must } from '../../base/assert.ts';
 import type { Fault } from '../../base/fault.ts';
 import { ScopedCalls } from '../embed/calls/controls.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
-import type { Etcd } from '../embed/member.ts';
+import { type Etcd, MemberHandle } from '../embed/member.ts';
 import { execute, type Objects } from '../embed/remote/operations.ts';
 import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
 import { checkEffect } from './checks.ts';
@@ -75,8 +75,10 @@ export class Registry {
       checkOpen(entry.owner);
       return describe(entry);
     }
+    const cause = `${entry.path}/${name} ${JSON.stringify(body)}`;
+    if (operation.isOutage) return this.#takeDown(entry, cause, run);
     if (result === 'link' || result === 'fault' || result === 'hold') {
-      return this.#own(result, entry.owner, `${entry.path}/${name} ${JSON.stringify(body)}`, run);
+      return this.#own(result, entry.owner, cause, run);
     }
     return result === 'member' ? describe(memberOf(entry, await run())) : this.#start(result, run);
   }
@@ -143,6 +145,18 @@ export class Registry {
     return describe(entry);
   }
 
+  /** Runs a stop, crash or restart, and adds the path of its fault to the response. */
+  async #takeDown(entry: Entry, cause: string, run: () => Promise<Fault | MemberHandle>) {
+    let described = entry;
+    const fault = await this.#own('fault', entry.owner, cause, async () => {
+      const result = await run();
+      if (!(result instanceof MemberHandle)) return result;
+      described = memberOf(entry, result);
+      return result.outage;
+    });
+    return { ...describe(described), outage: fault['path'] };
+  }
+
   async #close(entry: Entry, close: () => Promise<void>) {
     const { owner } = entry;
     const isOwner = entry.object === owner.etcd;
@@ -201,7 +215,7 @@ function isSpent(entry: Entry): boolean {
   );
 }
 
-/** Describes the faults of a store or cluster that have tested nothing. A crash has no entry. */
+/** Describes the faults of a store or cluster that have tested nothing. A skipped outage has no entry. */
 function unhitFaultsOf({ owner, path }: Entry): Record<string, unknown>[] {
   const unhit = ScopedCalls.unhitFaultsOf(owner.etcd);
   const entries = new Map([...owner.owned].map((entry) => [entry.object, entry]));

@@ -67,7 +67,7 @@ const ENDPOINT = {
 };
 const unhitFaults = about(
   { type: 'array', items: FAULT },
-  'the faults that have tested nothing; a crash, stop, restart or skipped outage has the path of its store or cluster',
+  'the faults that have tested nothing; a skipped outage has the path of its store or cluster',
 );
 const program = optional('the etcd program that the members run; null for the embedded server');
 const orderSeed: Schema = {
@@ -76,17 +76,23 @@ const orderSeed: Schema = {
     "the seed in use, to print if a test fails; null with behaveAs etcd-node, or on Go's etcd",
 };
 
+/** An object with all of these fields, and with the one that `stop`, `crash` and `restart` add. */
+function withOutage(properties: Record<string, Schema>): Schema {
+  const outage = about(TEXT, 'only after stop, crash and restart: the path of that fault');
+  return fields({ ...properties, outage }, Object.keys(properties));
+}
+
 /** The response schema of each resource. */
 export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
-  store: allOf({ ...ENDPOINT, program, orderSeed, unhitFaults }),
-  cluster: allOf({
+  store: withOutage({ ...ENDPOINT, program, orderSeed, unhitFaults }),
+  cluster: withOutage({
     ...ENDPOINT,
     names: about(TEXTS, 'the names of all members'),
     program,
     orderSeed,
     unhitFaults,
   }),
-  member: allOf({
+  member: withOutage({
     ...ENDPOINT,
     name: about(TEXT, "the member's name"),
     memberId: about(TEXT, 'the member ID in hexadecimal'),
@@ -145,7 +151,8 @@ function routeOf(
       .filter(([, { properties, type }]) => properties === undefined && !type.includes('null'))
       .map(([key]) => key),
   );
-  const created = operation.creates as Resource | undefined;
+  const { creates, isOutage } = operation;
+  const created = isOutage && creates === 'fault' ? undefined : (creates as Resource | undefined);
   const isStore = created === 'member' && resource !== 'cluster';
   const result = isStore ? 'store' : must(created ?? resource, 'the kit only creates');
   return { method, path, resource, name, operation, request, result };

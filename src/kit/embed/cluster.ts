@@ -11,7 +11,8 @@ import type { WatchEvent } from '../../client/watch/watch.ts';
 import { checkFields } from '../../config/check-fields.ts';
 import { delayOf } from '../../config/durations.ts';
 import { ScopedCalls } from './calls/controls.ts';
-import type { CallControls } from './calls/types.ts';
+import type { CallControls, Outage } from './calls/types.ts';
+import { disposal } from './disposal.ts';
 import type { DiskFault } from './faults/disk.ts';
 import type { PeerRule } from './faults/peer-faults.ts';
 import type { Group } from './group/group.ts';
@@ -53,7 +54,7 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   /** The names of all members, including stopped ones: `m1`, `m2` and so on. */
   readonly names: readonly string[];
   /** The client URLs of the running members. */
-  readonly clientUrls: readonly string[];
+  readonly clientUrls: string[];
   /** A client of all members. It is closed with the cluster. */
   readonly client: EtcdClient;
   /** The TLS settings and credentials to pass to `connect`. */
@@ -103,20 +104,21 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    * Shuts a member down, and closes its own `client`. Like etcd, it first serves its open streams
    * for up to 7 s (see the option `downtime`), and a leader then transfers its leadership.
    */
-  stop(name: string): Promise<void>;
+  stop(name: string): Promise<Outage>;
   /**
    * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
    * a power loss.
    *
    * @throws `ValueError` if the member is already stopped.
    */
-  crash(name: string): Promise<void>;
+  crash(name: string): Promise<Outage>;
   /**
    * Starts a member again with its ports and data, stopping it first if it runs. Without a quorum
    * this resolves at once, and the member serves clients when there is one. The member first stays
-   * away for as long as etcd would: see the option `downtime`.
+   * away for as long as etcd would: see the option `downtime`. The result is the member, with an
+   * `optional` for its latest restart.
    */
-  restart(name: string): Promise<Etcd>;
+  restart(name: string): Promise<Etcd & Outage>;
   /**
    * Adds and starts a member, and waits until it has caught up. It is a voting member unless
    * `isLearner` is true.
@@ -288,7 +290,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
     return this.#group.hosts.map(({ name }) => name);
   }
 
-  get clientUrls(): readonly string[] {
+  get clientUrls(): string[] {
     return this.#group.hosts.flatMap(({ isRunning, clientUrls }) => (isRunning ? clientUrls : []));
   }
 
@@ -352,27 +354,33 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
     return leader;
   }
 
-  async stop(name: string): Promise<void> {
+  async stop(name: string): Promise<Fault> {
     const host = this.#host(name);
-    await this.#group.promptly(async () => {
-      await Promise.all([this.#handle(host).closeClient(), this.#group.shutDown(host, 'stop')]);
+    return this.#group.promptly(async () => {
+      const [, outage] = await Promise.all([
+        this.#handle(host).closeClient(),
+        this.#group.shutDown(host, 'stop'),
+      ]);
+      return outage;
     });
   }
 
-  crash(name: string): Promise<void> {
+  crash(name: string): Promise<Fault> {
     return this.#group.promptly(async () => {
       const host = this.#host(name);
       this.#group.checkRunning(host);
-      this.#group.noteOutage(host, 'crash');
+      const outage = this.#group.noteOutage(host, 'crash');
       await Promise.all([host.crash(), this.#handle(host).closeClient()]);
+      return outage;
     });
   }
 
-  restart(name: string): Promise<Etcd> {
+  restart(name: string): Promise<MemberHandle> {
     return this.#group.exclusively(async () => {
       const host = this.#host(name);
-      await Promise.all([this.#handle(host).closeClient(), this.#group.restart(host)]);
-      return this.#handle(host);
+      const member = this.#handle(host);
+      [, member.outage] = await Promise.all([member.closeClient(), this.#group.restart(host)]);
+      return member;
     });
   }
 
@@ -544,7 +552,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
+    return disposal(this.close());
   }
 
   #addHost({ name, peerUrls }: StoredMembers[number]): Host {

@@ -42,7 +42,7 @@ export interface ClientLink extends AsyncDisposable, CallControls {
   /** The link's name in the call log. */
   readonly name: string;
   /** One URL for each client URL of the members. */
-  readonly clientUrls: readonly string[];
+  readonly clientUrls: string[];
   /** A client that uses these URLs, even after `syncEndpoints`. It is closed with the link. */
   readonly client: EtcdClient;
   /** Closes open connections, and new ones as they arrive. */
@@ -149,7 +149,7 @@ export class Link extends ScopedCalls implements ClientLink {
     return url;
   }
 
-  get clientUrls(): readonly string[] {
+  get clientUrls(): string[] {
     return [...this.#routes.values()];
   }
 

@@ -12,7 +12,9 @@ import type { MemberStep } from '../../cluster/member-changes.ts';
 import type { Member } from '../../member/member.ts';
 import type { Registry } from '../../metrics/prom-registry.ts';
 import { ScopedCalls } from './calls/controls.ts';
-import type { CallControls } from './calls/types.ts';
+import type { CallControls, Outage } from './calls/types.ts';
+import { MemberOutage } from './calls/unhit.ts';
+import { disposal } from './disposal.ts';
 import type { DiskFault } from './faults/disk.ts';
 import type { EmbeddedGroup } from './group/embedded-group.ts';
 import type { EmbeddedHost } from './group/embedded-host.ts';
@@ -39,7 +41,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   /** The cluster ID in hexadecimal. */
   readonly clusterId: string;
   /** Where clients connect, for example `http://127.0.0.1:41234`. */
-  readonly clientUrls: readonly string[];
+  readonly clientUrls: string[];
   /** Where other members connect. */
   readonly peerUrls: readonly string[];
   /** Whether this member believes that it is the leader. */
@@ -99,14 +101,14 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * Shuts the member down until `restart`. It keeps its data and ports; `client` stays open. Like
    * etcd, it first serves its open streams for up to 7 s: see the option `downtime`.
    */
-  stop(): Promise<void>;
+  stop(): Promise<Outage>;
   /**
    * Like `stop`, but kills the member without warning. In memory it also loses unsynced data, as in
    * a power loss.
    *
    * @throws `ValueError` if the member is already stopped.
    */
-  crash(): Promise<void>;
+  crash(): Promise<Outage>;
   /**
    * Starts the member again with its ports and data, stopping it first if it runs. `client` and
    * the links reconnect, and their watches and leases continue. Without a quorum this resolves at
@@ -122,7 +124,7 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
    * console.log(await etcd.client.get('mode')); // fast
    * ```
    */
-  restart(): Promise<void>;
+  restart(): Promise<Outage>;
   /**
    * Opens a proxy with its own URLs, on which a client's traffic can be cut, delayed or held.
    *
@@ -224,8 +226,10 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
 }
 
 /** Implements `Etcd` for one member. The object stays valid across restarts and resets. */
-export class MemberHandle extends ScopedCalls implements Etcd {
+export class MemberHandle extends ScopedCalls implements Etcd, Outage {
   readonly name: string;
+  /** The outage of its cluster's latest `restart`, which returns this member as the handle. */
+  outage: Fault = new MemberOutage();
   readonly #group: Group;
   readonly #host: Host;
   /** The client is created on first use, so that it does not slow down the start. */
@@ -264,7 +268,7 @@ export class MemberHandle extends ScopedCalls implements Etcd {
     return hexId(must(this.#host.clusterId, 'the member has started'));
   }
 
-  get clientUrls(): readonly string[] {
+  get clientUrls(): string[] {
     return this.#host.clientUrls;
   }
 
@@ -389,29 +393,37 @@ export class MemberHandle extends ScopedCalls implements Etcd {
     const closing = async (stop: () => Promise<void>): Promise<void> => {
       await Promise.all([this.closeClient(), stop()]);
     };
-    if (group.isCluster) await group.promptly(() => closing(() => this.#host.stop('alone')));
-    else await group.withVerdict(() => closing(() => group.close()));
+    if (!group.isCluster) return group.withVerdict(() => closing(() => group.close()));
+    await group.promptly(() =>
+      closing(() => this.#host.stop('alone')).then(() => new MemberOutage()),
+    );
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
+    return disposal(this.close());
   }
 
-  stop(): Promise<void> {
+  stop(): Promise<Fault> {
     return this.#group.promptly(() => this.#group.shutDown(this.#host, 'stop'));
   }
 
-  async crash(): Promise<void> {
+  async crash(): Promise<Fault> {
     this.#group.checkOpen();
-    await this.#group.promptly(async () => {
+    return this.#group.promptly(async () => {
       this.checkRunning();
-      this.#group.noteOutage(this.#host, 'crash');
+      const outage = this.#group.noteOutage(this.#host, 'crash');
       await this.#host.crash();
+      return outage;
     });
   }
 
-  restart(): Promise<void> {
+  restart(): Promise<Fault> {
     return this.#group.exclusively(() => this.#group.restart(this.#host));
+  }
+
+  optional(): this {
+    this.outage.optional();
+    return this;
   }
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {

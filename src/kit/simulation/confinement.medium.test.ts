@@ -29,7 +29,7 @@ function putWith(open: typeof connect): Put {
 }
 
 function putWithEtcd3(): Put {
-  const client = new etcd3.Etcd3({ hosts: [...real.clientUrls] });
+  const client = new etcd3.Etcd3({ hosts: real.clientUrls });
   onTestFinished(() => client.close());
   return (key) => client.put(key).value('').exec();
 }

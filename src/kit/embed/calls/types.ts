@@ -264,3 +264,9 @@ export interface UnhitFault {
   /** Why the fault has tested nothing, followed by `nearMisses`. */
   readonly message: string;
 }
+
+/** The result of `stop`, `crash` and `restart`. */
+export interface Outage {
+  /** Lets the test pass even if no client ever calls this etcd, and returns the same object. */
+  optional(): this;
+}

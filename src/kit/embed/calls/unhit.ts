@@ -14,9 +14,16 @@ const FAULTS_MAX = 100;
 /** This many failed calls are remembered, in case that their client retries them. */
 const FAILED_CALLS_MAX = 10_000;
 
-const NO_CLIENT =
-  'tested nothing, because no client ever called this etcd. Give your service its clientUrls, or ' +
-  "set the option unhitFaults to 'ignore'.";
+const MISSED = 'was never hit, so it tested nothing.';
+const NO_CLIENT = 'tested nothing, because no client ever called this etcd.';
+const CONNECT = 'Give your service its clientUrls, and wait for its first call.';
+const STARTS_IN_OUTAGE =
+  'A member that is down refuses connections unseen. To test a service that starts meanwhile, ' +
+  'connect it through a link, or wait for its first call after a restart. If the test needs no ' +
+  "client, call optional() on the operation's result.";
+const NEEDS_NO_CALL =
+  'If your service should do without etcd here, as when it serves from a cache, call the ' +
+  "fault's optional(). Otherwise aim the fault at the service's calls, and wait for them.";
 const HIDDEN =
   "tested nothing, because the kit's client hid it by a retry. Aim it at your service with a link, " +
   'give it a code that is not retried, or mark it as optional.';
@@ -29,6 +36,16 @@ interface Injection extends Lifetime {
   /** The number of its hits that a retry has hidden. */
   hidden: number;
   isReported: boolean;
+}
+
+/** The handle of an outage. One that nothing tracks stands for a member that was already down. */
+export class MemberOutage extends InjectedFault<null> {
+  override hits = 1;
+  override isActive = false;
+
+  constructor() {
+    super(null);
+  }
 }
 
 export class UnhitFaults {
@@ -64,14 +81,14 @@ export class UnhitFaults {
   }
 
   /**
-   * Tracks an outage that has no handle, such as a crash. It counts once the store has had a client,
-   * unless `message` says why it cannot.
+   * Tracks an outage, such as a crash. It counts once the store has had a client, unless `message`
+   * says why it cannot.
    */
-  addOutage(text: string, message?: string): void {
-    const outage = new InjectedFault(null);
-    outage.hits = message === undefined ? 1 : 0;
+  addOutage(text: string, message?: string): Fault {
+    const outage = new MemberOutage();
+    if (message !== undefined) outage.hits = 0;
     this.add(outage, text, message);
-    outage.clear();
+    return outage;
   }
 
   noteClient(): void {
@@ -178,14 +195,25 @@ export class UnhitFaults {
       isMissed && fault instanceof RuleFault
         ? nearMisses(fault.rule, injection, this.#log.callsAfter(0))
         : [];
-    const missed = 'was never hit, so it tested nothing.';
-    const reason = isMissed ? missed : hasHit(injection) ? NO_CLIENT : HIDDEN;
     const lines = [
-      injection.message ?? `The fault ${text} ${reason}`,
+      injection.message ?? `The fault ${text} ${this.#reasonOf(injection)}`,
       ...(close.length === 0 ? [] : ['These calls came close:']),
       ...close.map((line) => `  ${line}`),
     ];
     return { id, text, nearMisses: close, message: lines.join('\n') };
+  }
+
+  #reasonOf(injection: Injection): string {
+    const { fault, id } = injection;
+    if (fault instanceof MemberOutage) return `${NO_CLIENT} ${STARTS_IN_OUTAGE}`;
+    if (fault.hits > 0) return hasHit(injection) ? `${NO_CLIENT} ${CONNECT}` : HIDDEN;
+    if (!this.#hasClient) return `${MISSED} No client ever called this etcd. ${CONNECT}`;
+    // A later call that came close shows that the service did need etcd. An earlier one may have
+    // filled its cache.
+    const isMisaimed =
+      fault instanceof RuleFault &&
+      nearMisses(fault.rule, injection, this.#log.callsAfter(id)).length > 0;
+    return isMisaimed ? MISSED : `${MISSED} ${NEEDS_NO_CALL}`;
   }
 }
 

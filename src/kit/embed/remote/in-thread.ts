@@ -13,6 +13,7 @@ import type {
   CallLog,
 } from '../calls/types.ts';
 import { Clients, disconnectsNoticed, mergeOptions } from '../clients.ts';
+import { disposal } from '../disposal.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ServerLog } from '../group/server-logs.ts';
 import type { ExpiredLease, ExpireOptions } from '../leases/expiry.ts';
@@ -50,9 +51,6 @@ type Shared =
   | 'program'
   | 'advance'
   | 'expireLeases'
-  | 'stop'
-  | 'crash'
-  | 'restart'
   | 'reset'
   | 'dump'
   | 'history'
@@ -72,6 +70,12 @@ export interface EtcdInThread
   disturbDisk(fault?: DiskFault): Promise<ThreadFault>;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
   pause(): Promise<ThreadFault>;
+  /** Shuts the member down until `restart`, as `Etcd.stop` does. */
+  stop(): Promise<Pick<ThreadFault, 'optional'>>;
+  /** Kills the member without warning, as `Etcd.crash` does. */
+  crash(): Promise<Pick<ThreadFault, 'optional'>>;
+  /** Starts the member again with its ports and data, as `Etcd.restart` does. */
+  restart(): Promise<Pick<ThreadFault, 'optional'>>;
   /** Opens a proxy with its own URLs, on which a client's traffic can be cut, delayed or held. */
   link(options?: Omit<LinkOptions, 'clientTime'>): Promise<ThreadLink>;
   /** Clears all faults. */
@@ -125,7 +129,7 @@ export interface ThreadLink
   /** The link's name in the call log. */
   readonly name: string;
   /** One URL for each client URL of the member. */
-  readonly clientUrls: readonly string[];
+  readonly clientUrls: string[];
   /** A client in the test's thread that uses these URLs. It is closed with the link. */
   readonly client: EtcdClient;
   /** Closes open connections, and new ones as they arrive. */
@@ -219,6 +223,9 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
   };
   return {
     ...remote,
+    get clientUrls() {
+      return [...remote.clientUrls];
+    },
     client: connect(remote.clientUrls, {}),
     async advance(duration) {
       await remote.advance(duration);
@@ -237,11 +244,12 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
       const close = (): Promise<void> => client.close().then(() => thread.cleanUp(link.close()));
       const expireLeases: ThreadLink['expireLeases'] = async (selection) =>
         notifyClients(await link.expireLeases(selection), selection);
-      return { ...link, client, expireLeases, close, [Symbol.asyncDispose]: close };
+      const clientUrls = [...link.clientUrls];
+      return { ...link, clientUrls, client, expireLeases, close, [Symbol.asyncDispose]: close };
     },
     fork: () => openMember(thread, remote.fork),
     close,
-    [Symbol.asyncDispose]: close,
+    [Symbol.asyncDispose]: () => disposal(close()),
   };
 }
 

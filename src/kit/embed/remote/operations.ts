@@ -73,6 +73,8 @@ export interface Operation {
   readonly isVariadic?: boolean;
   /** The kind of object returned, if the caller gets a reference to it instead of a copy. */
   readonly creates?: Kind;
+  /** Whether it takes a member down. The control API then describes that member or its owner. */
+  readonly isOutage?: boolean;
   /** The name and schema of the result, if the caller gets it by value instead of by reference. */
   readonly returns?: readonly [string, Schema];
   /** Converts a result that JSON cannot carry as it is. */
@@ -139,6 +141,7 @@ const testBounds = {
 const close = { summary: 'Close the store, cluster or link' } as const;
 const optional = { summary: 'Let the test pass even if this fault has no hit' } as const;
 const params = { name: NAME } as const;
+const outage = { creates: 'fault', isOutage: true } as const;
 const callControls = {
   fail: { summary: 'Make the next calls fail', params: { fault: CALL_FAULT }, creates: 'fault' },
   hold: {
@@ -184,9 +187,9 @@ export const OPERATIONS = {
       creates: 'fault',
     },
     pause: { summary: 'Freeze the member, like SIGSTOP', creates: 'fault' },
-    stop: { summary: 'Shut the store down, and keep its data' },
-    crash: { summary: 'Kill the store, as in a power loss' },
-    restart: { summary: 'Start the store again, with its data and URLs' },
+    stop: { summary: 'Shut the store down, and keep its data', ...outage },
+    crash: { summary: 'Kill the store, as in a power loss', ...outage },
+    restart: { summary: 'Start the store again, with its data and URLs', ...outage },
     link,
     heal,
     fork: { summary: 'Start an independent copy', creates: 'member' },
@@ -208,9 +211,9 @@ export const OPERATIONS = {
     ...callControls,
     leader: { summary: 'Wait for a leader that a majority follows', creates: 'member' },
     follower: { summary: 'Wait for a leader, and return one of its followers', creates: 'member' },
-    stop: { summary: 'Shut a member down', params },
-    crash: { summary: 'Kill a member, as in a power loss', params },
-    restart: { summary: 'Start a member again', params, creates: 'member' },
+    stop: { summary: 'Shut a member down', params, ...outage },
+    crash: { summary: 'Kill a member, as in a power loss', params, ...outage },
+    restart: { summary: 'Start a member again', params, creates: 'member', isOutage: true },
     addMember: {
       summary: 'Add and start a member',
       params: {
