@@ -12,7 +12,7 @@ import { checkFields } from '../../config/check-fields.ts';
 import { delayOf } from '../../config/durations.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls, Outage } from './calls/types.ts';
-import { disposal } from './disposal.ts';
+import { rethrowVisibly } from './disposal.ts';
 import type { DiskFault } from './faults/disk.ts';
 import type { PeerRule } from './faults/peer-faults.ts';
 import type { Group } from './group/group.ts';
@@ -356,22 +356,15 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
 
   async stop(name: string): Promise<Fault> {
     const host = this.#host(name);
-    return this.#group.promptly(async () => {
-      const [, outage] = await Promise.all([
-        this.#handle(host).closeClient(),
-        this.#group.shutDown(host, 'stop'),
-      ]);
-      return outage;
-    });
+    const shutDown = (): Promise<Fault> => this.#group.shutDown(host, 'stop');
+    return this.#group.promptly(() => this.#handle(host).closeClientAnd(shutDown));
   }
 
   crash(name: string): Promise<Fault> {
     return this.#group.promptly(async () => {
       const host = this.#host(name);
-      this.#group.checkRunning(host);
-      const outage = this.#group.noteOutage(host, 'crash');
-      await Promise.all([host.crash(), this.#handle(host).closeClient()]);
-      return outage;
+      const crashed = this.#group.crash(host);
+      return this.#handle(host).closeClientAnd(() => crashed);
     });
   }
 
@@ -379,7 +372,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
     return this.#group.exclusively(async () => {
       const host = this.#host(name);
       const member = this.#handle(host);
-      [, member.outage] = await Promise.all([member.closeClient(), this.#group.restart(host)]);
+      member.outage = await member.closeClientAnd(() => this.#group.restart(host));
       return member;
     });
   }
@@ -552,7 +545,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return disposal(this.close());
+    return this.close().catch(rethrowVisibly);
   }
 
   #addHost({ name, peerUrls }: StoredMembers[number]): Host {

@@ -3,29 +3,23 @@
 import { UnhitFaultError } from './unhit-fault-error.ts';
 
 /**
- * Awaits the `close` of a disposal. If the block has failed too, the language throws a
+ * Rethrows the error of a disposal. If the block has failed too, the language throws a
  * `SuppressedError`, of which Jest and Vitest print neither part. A disposal sees neither that error
  * nor the block's, so both can be shown only through a `cause` that the wrapper inherits.
  */
-export async function disposal(closing: Promise<void>): Promise<void> {
-  try {
-    await closing;
-  } catch (error) {
-    if (error instanceof UnhitFaultError) {
-      Reflect.defineProperty(SuppressedError.prototype, 'cause', VERDICT_AS_CAUSE);
-    }
-    throw error;
+export function rethrowVisibly(error: unknown): never {
+  if (error instanceof UnhitFaultError) {
+    Reflect.defineProperty(SuppressedError.prototype, 'cause', VERDICT_AS_CAUSE);
   }
+  throw error;
 }
 
 /** Gives the verdict, whose own cause is the block's error. Other wrappers still have no cause. */
 const VERDICT_AS_CAUSE: PropertyDescriptor & ThisType<SuppressedError> = {
   configurable: true,
   get(): unknown {
-    const { error, suppressed } = this;
-    return error instanceof UnhitFaultError
-      ? Object.assign(error, { cause: suppressed })
-      : undefined;
+    if (!(this.error instanceof UnhitFaultError)) return undefined;
+    return Object.assign(this.error, { cause: this.suppressed });
   },
   set(value: unknown): void {
     Reflect.defineProperty(this, 'cause', { value, writable: true, configurable: true });

@@ -14,7 +14,7 @@ import type { Registry } from '../../metrics/prom-registry.ts';
 import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls, Outage } from './calls/types.ts';
 import { MemberOutage } from './calls/unhit.ts';
-import { disposal } from './disposal.ts';
+import { rethrowVisibly } from './disposal.ts';
 import type { DiskFault } from './faults/disk.ts';
 import type { EmbeddedGroup } from './group/embedded-group.ts';
 import type { EmbeddedHost } from './group/embedded-host.ts';
@@ -390,17 +390,13 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
 
   async close(): Promise<void> {
     const group = this.#group;
-    const closing = async (stop: () => Promise<void>): Promise<void> => {
-      await Promise.all([this.closeClient(), stop()]);
-    };
-    if (!group.isCluster) return group.withVerdict(() => closing(() => group.close()));
-    await group.promptly(() =>
-      closing(() => this.#host.stop('alone')).then(() => new MemberOutage()),
-    );
+    if (!group.isCluster) return group.withVerdict(() => this.closeClientAnd(() => group.close()));
+    const stop = (): Promise<Fault> => this.#host.stop('alone').then(() => new MemberOutage());
+    await group.promptly(() => this.closeClientAnd(stop));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return disposal(this.close());
+    return this.close().catch(rethrowVisibly);
   }
 
   stop(): Promise<Fault> {
@@ -409,12 +405,7 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
 
   async crash(): Promise<Fault> {
     this.#group.checkOpen();
-    return this.#group.promptly(async () => {
-      this.checkRunning();
-      const outage = this.#group.noteOutage(this.#host, 'crash');
-      await this.#host.crash();
-      return outage;
-    });
+    return this.#group.promptly(() => this.#group.crash(this.#host));
   }
 
   restart(): Promise<Fault> {
@@ -453,6 +444,10 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
   async closeClient(): Promise<void> {
     this.#closedAt = this.#host.starts;
     await this.#client?.close();
+  }
+
+  async closeClientAnd<T>(stop: () => Promise<T>): Promise<T> {
+    return (await Promise.all([this.closeClient(), stop()]))[1];
   }
 
   #read<T>(read: (client: EtcdClient) => Promise<T>): Promise<T> {

@@ -39,13 +39,9 @@ interface Injection extends Lifetime {
 }
 
 /** The handle of an outage. One that nothing tracks stands for a member that was already down. */
-export class MemberOutage extends InjectedFault<null> {
+export class MemberOutage extends InjectedFault<void> {
   override hits = 1;
   override isActive = false;
-
-  constructor() {
-    super(null);
-  }
 }
 
 export class UnhitFaults {

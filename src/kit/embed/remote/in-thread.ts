@@ -13,7 +13,7 @@ import type {
   CallLog,
 } from '../calls/types.ts';
 import { Clients, disconnectsNoticed, mergeOptions } from '../clients.ts';
-import { disposal } from '../disposal.ts';
+import { rethrowVisibly } from '../disposal.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { ServerLog } from '../group/server-logs.ts';
 import type { ExpiredLease, ExpireOptions } from '../leases/expiry.ts';
@@ -249,7 +249,7 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
     },
     fork: () => openMember(thread, remote.fork),
     close,
-    [Symbol.asyncDispose]: () => disposal(close()),
+    [Symbol.asyncDispose]: () => close().catch(rethrowVisibly),
   };
 }
 
