@@ -168,7 +168,7 @@ describe(FORCE, () => {
 
     const moved = await copyOfFirst();
     const { members } = await mustPost(second, 'cluster/member/list');
-    const { ID } = members.find(({ name }) => name === first.name);
+    const { ID } = members.find((one: { name: string }) => one.name === first.name);
     await mustPost(second, 'cluster/member/update', { ID, peerURLs: [moved.peerUrl] });
     moved.spawn([FORCE]);
     await expectRefusal(moved, 'still has a quorum');

@@ -353,11 +353,11 @@ function forceRefused(config: Settings, finding: string): StopVerdict {
 
 function rival(config: Settings, who: string): StopVerdict {
   const error = new BootstrapError(
-    `this member was started with --force-new-cluster, and ${who} runs the same cluster alone ` +
-      'too; nothing was deleted. Only one member may get that setting. To keep the keys of ' +
-      `another, move ${config.dataDir} away, and ${JOIN}. To keep this member's keys, stop the ` +
-      `others, delete ${effective(config).memberDir}/rival, start this member, and add the ` +
-      'others with empty data directories',
+    `this member was started with --force-new-cluster, and ${who} ` +
+      'runs the same cluster alone too; nothing was deleted. Only one member may get that setting. ' +
+      `To keep the keys of another, move ${config.dataDir} away, and ${JOIN}. To keep this ` +
+      `member's keys, stop the others, delete ${effective(config).memberDir}/rival, start this ` +
+      'member, and add the others with empty data directories',
   );
   return { action: 'stop', error, marker: 'rival' };
 }
