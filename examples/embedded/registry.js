@@ -4,12 +4,12 @@ import { setTimeout } from 'node:timers/promises';
 import { Etcd3 } from 'etcd3';
 
 /** Registers an instance under a lease, follows the list of instances, and competes for a job. */
-export async function startInstance(hosts, name) {
+export async function startInstance(hosts, name, ttl = 60) {
   const client = new Etcd3({ hosts });
   const services = client.namespace('services/');
   const changes = new EventEmitter();
 
-  const lease = client.lease(60);
+  const lease = client.lease(ttl);
   await lease.put(`services/${name}`).value('up');
 
   const list = await services.getAll().exec();

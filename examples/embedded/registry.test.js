@@ -8,8 +8,8 @@ const kit = useCluster({ program: '' });
 const instances = [];
 let api;
 
-async function start(hosts, name) {
-  const instance = await startInstance(hosts, name);
+async function start(hosts, name, ttl) {
+  const instance = await startInstance(hosts, name, ttl);
   instances.push(instance);
   return instance;
 }
@@ -36,7 +36,7 @@ test('hands the job over when a lease is lost', async () => {
 test('drops an instance that has lost its network', async () => {
   const { cluster } = kit;
   const link = await cluster.link();
-  await start(link.clientUrls, 'worker');
+  await start(link.clientUrls, 'worker', 2);
   await api.waitFor((names) => names.has('worker'));
 
   link.blackHole();

@@ -7,8 +7,9 @@ import { startControl } from '../../src/kit/control/server.ts';
 import { controlCaller } from '../support/control.ts';
 import { post as gateway, gatewayPut } from '../support/post.ts';
 import { startCluster, startEtcd, startEtcdInThread } from '../support/probed-kit.ts';
+import { spyOnWarnings } from '../support/warnings.ts';
 
-const MANUAL = { time: 'manual' } as const;
+const MANUAL = { time: 'manual', clientTime: 'manual' } as const;
 
 async function register(client: api.EtcdClient, key: string, ttl = 600) {
   const lease = await client.lease(ttl);
@@ -25,7 +26,10 @@ it.each([
 ])('expireLeases() expires only the leases of the disconnected client, on %s', async (_, start) => {
   await using etcd = await start();
   const [frozen, healthy] = [await etcd.link(), await etcd.link()];
-  const lost = [await register(frozen.client, 'long'), await register(frozen.client, 'short', 300)];
+  const lost = [
+    await register(frozen.client, 'long', 3),
+    await register(frozen.client, 'short', 2),
+  ];
   const kept = [await register(healthy.client, 'linked'), await register(etcd.client, 'direct')];
   await frozen.blackHole();
   expect(await frozen.expireLeases({ notifyHolder: true })).toEqual([
@@ -46,7 +50,7 @@ it('expireLeases() expires the lease of a cut-off etcd3 client, and keeps that o
   const link = await etcd.link();
   for (const [key, { clientUrls }] of Object.entries({ frozen: link, healthy: etcd })) {
     const client = new Etcd3({ hosts: [...clientUrls] });
-    const lease = client.lease(600);
+    const lease = client.lease(key === 'frozen' ? 2 : 600);
     onTestFinished(() => {
       lease.release();
       client.close();
@@ -60,16 +64,19 @@ it('expireLeases() expires the lease of a cut-off etcd3 client, and keeps that o
   expect(fault.hits).toBeGreaterThan(hits);
 });
 
-it('expireLeases() does not advance time, and a paused client learns of the expiry when it resumes', async () => {
+it('expireLeases() advances manual time by the TTL, and a paused client learns of the expiry when it resumes', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
-  const [lease, other] = [await register(link.client, 'a'), await register(etcd.client, 'b')];
+  const [lease, other] = [
+    await register(link.client, 'a', 100),
+    await etcd.client.rpc.leaseGrant({ ttl: 600 }),
+  ];
   const pause = link.pause();
   await link.expireLeases({ notifyHolder: true });
   expect(lease.signal.aborted).toBe(false);
   pause.clear();
   expect(lease.signal.aborted).toBe(true);
-  expect((await etcd.client.rpc.leaseTimeToLive({ id: other.id })).ttl).toBe(600);
+  expect((await etcd.client.rpc.leaseTimeToLive({ id: other.id })).ttl).toBeOneOf([498, 499, 500]);
   const { text, entries } = etcd.callLog();
   expect(text).toContain('link1.expireLeases({"notifyHolder":true})');
   expect(entries.filter(({ type }) => type === 'lease')).toMatchObject([
@@ -80,7 +87,8 @@ it('expireLeases() does not advance time, and a paused client learns of the expi
 it('expireLeases() attributes a lease to the client that last renewed it, even after a member restart', async () => {
   await using etcd = await startEtcd(MANUAL);
   const link = await etcd.link();
-  const { id } = await register(etcd.client, 'a');
+  const { id } = await etcd.client.rpc.leaseGrant({ ttl: 60 });
+  await etcd.client.put('a', '', { lease: id });
   await link.client.rpc.leaseKeepAlive({ id });
   await etcd.restart();
   link.cut();
@@ -157,6 +165,41 @@ describe('expireLeases() fails, and expires nothing,', () => {
     expect(await link.expireLeases()).toEqual([{ id: String(id), keys: [] }]);
   });
 
+  it('if the outage would last for minutes of real time', async () => {
+    await using etcd = await startEtcd();
+    const link = await etcd.link();
+    await register(link.client, 'a', 61);
+    link.cut();
+    for (const options of [{}, { key: 'a' }, { notifyHolder: true }]) {
+      await expect(link.expireLeases(options)).rejects.toThrow('a TTL of 61 s');
+    }
+    expect(await etcd.dump()).toEqual({ a: '' });
+  });
+
+  it('if the link is healed meanwhile', async () => {
+    const warnings = spyOnWarnings('ETCD_NODE_UNFINISHED_EXPIRY');
+    await using etcd = await startEtcd();
+    const link = await etcd.link();
+    await register(link.client, 'a', 60);
+    link.cut();
+    const expiry = link.expireLeases();
+    await expect.poll(() => etcd.callLog().text).toContain('expireLeases');
+    link.heal();
+    await expect(expiry).rejects.toThrow('was healed before');
+    expect([await etcd.dump(), warnings().length]).toEqual([{ a: '' }, 1]);
+  });
+
+  it('if another client begins to renew the lease', async () => {
+    await using etcd = await startEtcd();
+    const link = await etcd.link();
+    const { id } = await link.client.rpc.leaseGrant({ ttl: 20 });
+    link.cut();
+    const expiry = link.expireLeases();
+    await expect.poll(() => etcd.callLog().text).toContain('expireLeases');
+    using _ = setInterval(() => etcd.client.rpc.leaseKeepAlive({ id }).catch(() => null), 1200);
+    await expect(expiry).rejects.toThrow('all are renewed');
+  });
+
   it('without a quorum', async () => {
     await using cluster = await startCluster(3, MANUAL);
     const link = await cluster.link();
@@ -173,7 +216,7 @@ it('expireLeases() works over the control API, for a client of the JSON gateway'
   const store = await post('/stores');
   const link = await post(`${store.path}/link`);
   for (const id of [7, 8]) {
-    await gateway(store, 'lease/grant', { ID: id, TTL: 600 });
+    await gateway(store, 'lease/grant', { ID: id, TTL: id === 7 ? 3 : 600 });
     await gatewayPut(store, `k${id}`, { lease: id });
   }
   await (await gateway(link, 'lease/keepalive', { ID: 7 })).text();

@@ -52,7 +52,7 @@ describe('expireLeases() with options', () => {
   it('notifies the holder behind a black hole when that ends', async () => {
     await using etcd = await startEtcd(OPTIONS);
     const link = await etcd.link();
-    const { lease } = await holder(link, 'a');
+    const { lease } = await holder(link, 'a', 120);
     link.blackHole();
     await link.expireLeases({ notifyHolder: true });
     expect([await etcd.client.get('a'), lease.revoked()]).toEqual([null, false]);

@@ -141,7 +141,6 @@ describe('what needs the embedded server', () => {
       () => member.changeMembers([]),
       () => member.metricsRegistry(),
       () => link.expireLeases({ key: 'a' }),
-      () => link.blackHole().optional() && link.expireLeases(),
     ];
     for (const call of [...calls, ...state, ...others]) {
       await expect(async () => call(), String(call)).rejects.toThrow(EmbeddedOnlyError);

@@ -217,6 +217,9 @@ for (const { label, find, tags } of SERVERS) {
       const unused = await cluster.link();
       unused.cut().optional();
       await expect(unused.expireLeases()).rejects.toThrow('holds no lease');
+      await healthy.client.lease(61);
+      healthy.cut();
+      await expect(healthy.expireLeases()).rejects.toThrow('a TTL of 61 s');
     });
 
     it.each<[string, (etcd: Etcd) => unknown, string | null]>([

@@ -257,6 +257,59 @@ const ABOUT_LEASES: Service[] = [
     },
   },
   {
+    does: 'is cut off until its lease expires',
+    mistake: 'Gives up after three failed renewals',
+    error: /never registers again/,
+    async test(program, isRight) {
+      await using etcd = await startEtcd({ program });
+      const link = await etcd.link();
+      const { rpc } = link.client;
+      const register = async (): Promise<bigint> => {
+        const { id } = await rpc.leaseGrant({ ttl: 4 });
+        await rpc.put({ key: 'service', lease: id });
+        return id;
+      };
+      let id = await register();
+      const outage = link.blackHole();
+      let isOver = false;
+      const service = async (): Promise<void> => {
+        for (let errors = 0; !isOver && (isRight || errors < 3); await setTimeout(100)) {
+          try {
+            if ((await rpc.leaseKeepAlive({ id }, { timeoutMs: 500 })).ttl <= 0)
+              id = await register();
+            errors = 0;
+          } catch {
+            errors++;
+          }
+        }
+      };
+      const running = service();
+      try {
+        await link.expireLeases();
+        outage.clear();
+        const isBack = async () => 'service' in (await etcd.dump());
+        await expectSoon(isBack, 'it never registers again', isRight ? PATIENCE_MS : 1000);
+      } finally {
+        isOver = true;
+        await running;
+      }
+    },
+  },
+  {
+    does: 'leads under a lease, and is cut off',
+    mistake: 'Has no deadline of its own',
+    error: /two leaders/,
+    async test(program, isRight) {
+      await using etcd = await startEtcd({ program });
+      const link = await etcd.link();
+      const leadsUntilMs = isRight ? performance.now() + 2000 : Number.POSITIVE_INFINITY;
+      await link.client.rpc.leaseGrant({ ttl: 3 });
+      link.blackHole();
+      await link.expireLeases();
+      assert.ok(performance.now() > leadsUntilMs, 'there are two leaders');
+    },
+  },
+  {
     does: 'takes over from a dead holder',
     mistake: 'Counts down the TTL, which an election resets',
     error: /two holders/,

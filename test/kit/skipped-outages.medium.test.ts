@@ -119,7 +119,7 @@ describe.each([
       await server.advance('200ms');
       await server.advance('2s');
     }
-    const message = expect.stringMatching(` while \\S*${outage}\\..*real time.*expireLeases`);
+    const message = expect.stringMatching(` while \\S*${outage}\\..*real time.*short TTL`);
     expect(skipped(server)).toEqual(outage === null ? [] : [message]);
   });
 });
@@ -185,13 +185,22 @@ it('reports a link that was cut before its client could connect', async () => {
   expect(skipped(etcd)).toHaveLength(1);
 });
 
+it('reports the time that passes until the leases of a link have expired', async () => {
+  await using etcd = await startEtcd(OPTIONS);
+  const link = await etcd.link();
+  await startService(link);
+  link.blackHole();
+  await link.expireLeases();
+  expect(skipped(etcd)).toEqual([expect.stringContaining('link1 had a fault')]);
+});
+
 it('reports no faults that have ended, have no effect, or spare such clients', async () => {
   await using cluster = await startCluster(3, OPTIONS);
   const service = await cluster.link();
   await startService(service);
 
   service.blackHole();
-  await service.expireLeases();
+  await cluster.expireLeases({ key: 'leased' });
   service.heal();
   const follower = await followerOf(cluster);
   await cluster.crash(follower);

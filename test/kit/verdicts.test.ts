@@ -204,9 +204,9 @@ it('a pause lasts until the last of several is cleared', () => {
 });
 
 it("a link's pause stops its traffic, and hides the loss of a lease until it ends", async () => {
-  await using etcd = await startEtcd();
+  await using etcd = await startEtcd({ time: 'manual', skippedOutages: 'ignore' });
   const link = await etcd.link();
-  const { signal } = await link.client.lease(600);
+  const { signal } = await link.client.lease(60);
   const pause = link.pause();
   const put = gatewayPut(link, 'paused');
   await link.expireLeases({ notifyHolder: true });
@@ -568,7 +568,7 @@ it('expireLeases expires every lease that has a matching key, however many there
 });
 
 it('expireLeases on a link expires the leases that no reachable client has renewed within their TTL', async () => {
-  await using etcd = await startEtcd({ time: 'manual' });
+  await using etcd = await startEtcd({ time: 'manual', skippedOutages: 'ignore' });
   const [link, healthy, alsoCut] = [await etcd.link(), await etcd.link(), await etcd.link()];
   type Holder = Pick<Etcd, 'client'>;
   const renew = (id: bigint, { client }: Holder) => client.rpc.leaseKeepAlive({ id });
@@ -578,11 +578,11 @@ it('expireLeases on a link expires the leases that no reachable client has renew
     for (const renewer of renewers) await renew(id, renewer);
     return id;
   };
-  await grant('foreign', 60, healthy);
+  await grant('foreign', 600, healthy);
   await grant('granted', 60, link);
   await grant('renewed', 40, etcd, link);
-  await grant('shared', 60, link, link, healthy);
-  await grant('shared directly', 60, link, etcd, link);
+  await grant('shared', 600, link, link, healthy);
+  await grant('shared directly', 600, link, etcd, link);
   await grant('both cut', 50, link, alsoCut);
   const handedOver = await grant('handed over', 3, healthy, healthy);
   await etcd.advance('2s');
@@ -592,7 +592,7 @@ it('expireLeases on a link expires the leases that no reachable client has renew
   await expect(etcd.expireLeases({})).rejects.toThrow('needs a key or a prefix');
   // A link that is not cut off renews a lease first, and another client after it.
   const connected = await etcd.link();
-  await grant('shared later', 60, connected, connected, healthy);
+  await grant('shared later', 600, connected, connected, healthy);
   await expect(connected.expireLeases({ notifyHolder: true })).rejects.toThrow('is also renewed');
   link.cut();
   alsoCut.cut();

@@ -86,7 +86,7 @@ it('the control API serves every documented route, with the documented request a
     await on(each, 'fail', { method: 'txn' });
   }
   const holder = await on(plain, 'link');
-  await gateway(holder, 'lease/grant', { TTL: 60 });
+  await gateway(holder, 'lease/grant', { TTL: 3 });
   await on(holder, 'cut');
   await on(holder, 'expireLeases');
   for (const each of [plain, cluster]) {

@@ -59,20 +59,20 @@ export interface ClientLink extends AsyncDisposable, CallControls {
   /** Freezes `client`: its traffic and timers wait, so it does not notice that it lost a lease. */
   pause(): Fault;
   /**
-   * Expires the leases of this link's clients now, as if they had stayed cut off for their TTL, and
-   * returns them. These are the leases that were granted or renewed through the link, except those
-   * that a client that is not cut off has renewed within their TTL. All other leases stay. It works
-   * in real time too, and each expired lease is a hit of the link's fault.
+   * Waits until the leases of this link's clients have expired, and returns them. The link must be
+   * cut off by `cut`, `blackHole` or `pause`, so its clients live through an outage of a whole TTL.
+   * Manual time advances by that much. The leases are those that were granted or renewed through
+   * the link, and that no other client renews. Each is a hit of the link's fault.
    *
-   * The link must be cut off by `cut`, `blackHole` or `pause`, unless an option is set. A holder's
+   * With an option, the link need not be cut off, and its leases are then revoked at once. A holder's
    * notification waits for the end of a `blackHole`, and `cut` closes the stream that it needs.
    *
-   * @throws `ValueError` if the link must be cut off and is not, if no lease would expire, or
-   * without a quorum.
+   * @throws `ValueError` if the link must be cut off and is not, if no lease would expire, if it
+   * would wait for a TTL over 60 s in real time, or without a quorum.
    * @example
    * ```ts
    * await using link = await etcd.link();
-   * await link.client.put('service/a', '10.0.0.1', { lease: await link.client.lease(60) });
+   * await link.client.put('service/a', '10.0.0.1', { lease: await link.client.lease(2) });
    * link.blackHole();
    * await link.expireLeases();
    * console.log(await etcd.client.get('service/a')); // null

@@ -22,6 +22,7 @@ import {
   selectLeases,
 } from '../leases/expiry.ts';
 import { LeaseHolders } from '../leases/holders.ts';
+import { awaitExpiry } from '../leases/outage.ts';
 import type { Link } from '../link.ts';
 import { forkPlan } from '../options.ts';
 import { Checkpoints } from '../state/checkpoints.ts';
@@ -264,17 +265,22 @@ export class EmbeddedGroup extends Group<EmbeddedHost> {
 
   expireLeases(options: ExpireOptions = {}, link: Link | null = null): Promise<ExpiredLease[]> {
     return this.enqueue(async () => {
-      const { replica } = await this.currentMember('expireLeases()');
+      const host = await this.current('expireLeases()');
+      const { replica } = this.memberOf(host);
       const { log } = this.calls;
-      const { name } = must(replica.view().members.get(replica.memberId), 'the member is listed');
       const leases = await selectLeases(this.leases, replica, link, options);
       log.noteFault('state', expiryCallText(link, options));
-      const expired = await this.time.during(
-        revokeLeases(replica, leases, (lease, revoked) => log.noteExpiry(name, lease, revoked)),
-      );
+      const advance =
+        this.plan.kit.time === 'manual' ? (ms: number) => this.advance(ms) : undefined;
+      const expired = link?.isCutOff
+        ? await this.withClient(host, (client) => awaitExpiry(this, client, leases, link, advance))
+        : await this.time.during(
+            revokeLeases(replica, leases, (lease, done) => log.noteExpiry(host.name, lease, done)),
+          );
       if (options.notifyHolder === true) {
-        this.clients.expire(leases.map(({ id }) => id));
-        for (const { id } of leases) this.leases.notify(id, replica.view().store.revision);
+        const ids = expired.map(({ id }) => BigInt(id) as LeaseId);
+        this.clients.expire(ids);
+        for (const id of ids) this.leases.notify(id, replica.view().store.revision);
       }
       return expired;
     });

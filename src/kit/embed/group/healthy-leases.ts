@@ -59,7 +59,7 @@ export class HealthyLeases {
       `manual time expired lease ${id} (TTL ${ttlSeconds} s), although its client seemed to be ` +
         'renewing it and was under no fault. Clients renew in real time, so advance() expires ' +
         "leases that etcd would keep. To expire only one instance's lease, call " +
-        'expireLeases({ key }), or expireLeases() on its link',
+        'expireLeases({ key })',
     );
   }
 }

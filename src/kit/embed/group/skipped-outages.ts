@@ -26,7 +26,7 @@ type Watched = Pick<Surroundings, 'calls' | 'hosts' | 'network' | 'plan' | 'vote
 const IDLE_CHECKS = 4;
 const ADVICE =
   'A client that runs in real time may have missed this outage, so a service that cannot survive ' +
-  'it may pass. Test faults in real time, and call expireLeases() instead of waiting for a TTL. ' +
+  'it may pass. Test faults in real time, and give the service a short TTL there. ' +
   "If the client is only the test's probe, set the option skippedOutages to 'ignore'.";
 
 export class SkippedOutages {

@@ -38,7 +38,7 @@ export interface ExpiredLease {
 
 const REVOKES_AT_ONCE = 100;
 
-type Lease = Pick<LeaseView, 'id' | 'keys' | 'ttlSeconds'>;
+export type Lease = Pick<LeaseView, 'id' | 'keys' | 'ttlSeconds'>;
 
 /** Returns the leases that `options` selects, shortest TTL first. Throws if there is none. */
 export async function selectLeases(

@@ -84,7 +84,7 @@ export interface Operation {
 const advance = { summary: 'Advance manual time', params: { duration: DURATION } } as const;
 const expireLeases = {
   summary:
-    "Expire the leases of a key, a prefix or a link's clients; without fields, the link must be cut off",
+    'Revoke the leases of a key or a prefix, or wait until those of a link that is cut off have expired',
   params: { options: EXPIRE_OPTIONS },
   returns: ['expired', EXPIRED_LEASES],
 } as const;
