@@ -84,15 +84,15 @@ describe('hold()', () => {
     const watcher = etcd.client.watch('a');
     await watcher.ready();
     const hold = etcd.hold({ method: 'watchEvent' });
-    for (let i = 0; i < 20; i++) await etcd.client.put('a', Buffer.alloc(2 ** 20));
-    expect(hold.hits).toBeLessThan(20);
+    for (let i = 0; i < 200; i++) await etcd.client.put('a', Buffer.alloc(4096));
+    expect(hold.hits).toBeLessThan(200);
     hold.release();
     let version = 0;
     for await (const event of watcher) {
       expect(event.version).toBe(++version);
-      if (version === 20) break;
+      if (version === 200) break;
     }
-    expect(version).toBe(20);
+    expect(version).toBe(200);
   });
 
   it.each([false, true])(

@@ -10,6 +10,12 @@ import type { Caller } from '../calls/access.ts';
 import type { Output } from '../calls/rpc.ts';
 import type { ServiceContext } from './context.ts';
 
+/** etcd: gRPC buffers this much of a stream, and this many responses wait in a channel before it. */
+const ETCD_BUFFER_BYTES = 64 * 1024;
+const ETCD_QUEUED_MAX = 128;
+/** Limit: the imitation of that queue holds at most this many times the bytes of a stream. */
+const ETCD_QUEUE_FACTOR = 8;
+
 export class WatchFlow {
   readonly #context: ServiceContext;
   readonly #account: Caller['account'];
@@ -20,6 +26,8 @@ export class WatchFlow {
   #blocked: Set<Watcher> | undefined;
   /** The watchers that wait for memory. */
   #queue: WatcherQueue<Watcher> | undefined;
+  /** The sizes of the latest responses that etcd would have queued. Only its imitation uses them. */
+  #queuedSizes: number[] | undefined;
   /**
    * The size limit of the batches in which a lagging watcher catches up. It is lowered when a batch
    * is refused memory, and doubles with each batch that is admitted.
@@ -41,13 +49,32 @@ export class WatchFlow {
 
   /** Whether the stream's buffer has room. If not, the watcher is resumed when it has drained. */
   hasRoomFor(watcher: Watcher): boolean {
-    const { bufferedBytes } = this.#output;
-    if (bufferedBytes > 0 && bufferedBytes > this.#context.responses.streamBytesMax) {
+    if (this.#isFull) {
       this.#queue?.leave(watcher);
       this.#resumeOnDrain(watcher);
       return false;
     }
     return true;
+  }
+
+  /** etcd counts the responses that wait, whatever their size. */
+  get #isFull(): boolean {
+    const { orderPolicy, responses } = this.#context;
+    const { bufferedBytes } = this.#output;
+    if (orderPolicy === undefined || responses.isTight) {
+      return bufferedBytes > 0 && bufferedBytes > responses.streamBytesMax;
+    }
+    if (bufferedBytes > ETCD_QUEUE_FACTOR * responses.streamBytesMax) return true;
+    const sizes = this.#queuedSizes;
+    if (sizes === undefined || sizes.length < ETCD_QUEUED_MAX) return false;
+    return bufferedBytes > sizes.reduce((sum, bytes) => sum + bytes, ETCD_BUFFER_BYTES);
+  }
+
+  #noteQueued(bytes: number): void {
+    if (this.#output.bufferedBytes > ETCD_BUFFER_BYTES) {
+      this.#queuedSizes ??= [];
+      if (this.#queuedSizes.push(bytes) > ETCD_QUEUED_MAX) this.#queuedSizes.shift();
+    } else this.#queuedSizes = undefined;
   }
 
   /** Whether there is memory for `events`, encoded as `pairs` keys and values. If not, waits for it. */
@@ -67,6 +94,7 @@ export class WatchFlow {
       }
       return false;
     }
+    if (this.#context.orderPolicy !== undefined) this.#noteQueued(encodedBytes);
     const isGrown = this.#batchBytesMax >= limits.watchCatchUpBytesMax;
     this.#batchBytesMax = isGrown ? Number.POSITIVE_INFINITY : 2 * this.#batchBytesMax + 1;
     return true;

@@ -521,10 +521,19 @@ describe('a slow client', () => {
     expect(await drained()).toEqual([COMPACTED]);
   });
 
-  it('gets no time to read from a member that imitates etcd', async () => {
+  it.each([
+    { writes: 130, unreadBytes: 200 * 1024, isCancelled: true },
+    { writes: 128, unreadBytes: 2 * limits.streamBufferedBytesMax, isCancelled: false },
+    { writes: 3, unreadBytes: 9 * limits.streamBufferedBytesMax, isCancelled: true },
+    { writes: 200, unreadBytes: 100 * 1024, isCancelled: false },
+  ])('of a member that imitates etcd may lag by 128 responses: %j', async (row) => {
     await begin({ orderPolicy: new OrderPolicy(services.clock, () => seededRandom(1)) });
-    await compactUndelivered();
-    expect(await drained()).toEqual([COMPACTED]);
+    create('a');
+    stream.output.bufferedBytes = row.unreadBytes;
+    for (let i = 0; i < row.writes; i++) await put('a', 'x'.repeat(1000));
+    await compact(row.writes + 1);
+    const last = row.isCancelled ? { canceled: true } : { revision: row.writes + 1 };
+    expect((await drained()).at(-1)).toMatchObject(last);
   });
 
   it('may disconnect while its buffer is full', async () => {
