@@ -26,11 +26,13 @@ interface Address {
   readonly port: number;
 }
 
-/** The caller's name, if these first bytes of its connection show it. */
-export type CallerOf = (head: string) => string | undefined;
+/** The caller's name, if these first bytes of its connection, or its socket, show it. */
+export type CallerOf = (head: string, accepted: Socket) => string | undefined;
 
 /** Identifies a member by its advertised peer port, which each request with Raft messages names. */
-export function memberCalling(nameAt: (peerPort: number) => string | undefined): CallerOf {
+export function memberCalling(
+  nameAt: (peerPort: number) => string | undefined,
+): (head: string) => string | undefined {
   return (head) => nameAt(Number(/^x-peerurls: \S+:(\d+)\r/im.exec(head)?.[1]));
 }
 
@@ -150,7 +152,7 @@ export class PeerProxy {
       if (/^(GET|POST) /.test(chunk.toString('latin1', 0, 'POST '.length))) head = '';
       if (connection.isReplication || head.length >= HEAD_BYTES_MAX) return;
       head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);
-      connection.from ??= callerOf(head);
+      connection.from ??= callerOf(head, client);
       connection.isReplication =
         head.includes('\0replication\0') ||
         head.includes(POSTGRES_TLS) ||

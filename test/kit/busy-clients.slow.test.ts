@@ -160,6 +160,9 @@ const CLUSTER: Rows<'cluster', Objects['cluster']> = {
   restart: async (scene) => scene.server.restart(await leaderName(scene)),
   addMember: ({ server }) => server.addMember(),
   removeMember: async (scene) => scene.server.removeMember(await leaderName(scene)),
+  promoteMember: async ({ server }) =>
+    server.promoteMember((await server.addMember({ isLearner: true })).name),
+  moveLeader: async ({ server }) => server.moveLeader((await server.follower()).name),
   partition: (scene) => endure(scene, scene.server.partition(['m1', 'm2'], ['m3'])),
   isolate: async (scene) => endure(scene, scene.server.isolate(await leaderName(scene))),
   disturb: (scene) => endure(scene, scene.server.disturb('m1', 'm2', { delay: '20ms' })),

@@ -57,6 +57,20 @@ describe('the start', () => {
     expect(readdirSync(folder)).toEqual([]);
   });
 
+  it('waits for the cluster version, however short the election timeout is', async () => {
+    // The third member starts once the others have chosen a first version without it.
+    const late = script(
+      'late',
+      `case "$*" in *--name=m3*) until grep -qs 'initial cluster version' ./*.log; do sleep 0.1; done;; esac
+exec '${program}' "$@"`,
+    );
+    await using _ = await startCluster(3, {
+      program: late,
+      electionTimeout: 100,
+      heartbeatInterval: 10,
+    });
+  });
+
   it("shows the cause if Go's etcd cannot open a directory, which stays whole", async () => {
     const dataDir = newFolder();
     await (await startEtcd({ dataDir, seed: { a: '1' } })).close();

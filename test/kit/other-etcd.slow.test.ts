@@ -18,6 +18,7 @@ import { EMBEDDED, ETCD_3_4, ETCD_3_7, OUR_PROGRAM } from '../support/etcd-progr
 import { etcdOfVersion, OLDER_VERSIONS } from '../support/go-programs.mjs';
 import { freeUrl } from '../support/member-flags.ts';
 import { gatewayPut, mustPost } from '../support/post.ts';
+import { watchBehindOutage } from './cut-off-watcher.ts';
 
 const SOON = { timeout: 20_000 };
 
@@ -86,6 +87,21 @@ for (const { label, find, tags } of SERVERS) {
         get(`${cluster.clientUrls[0]}`).on('error', reject),
       );
       await expect(untrusted).rejects.toThrow(/certificate/);
+    });
+
+    it('with authentication, the dump of a member that is cut off does not wait', async () => {
+      await using cluster = await three({ auth: true, seed: { a: '1' }, unhitFaults: 'ignore' });
+      cluster.isolate('m1');
+      const outcome = await cluster.member('m1').dump().catch(String);
+      const refusal = expect.stringContaining('the quorum that a login takes');
+      expect(outcome).toEqual(cluster.program === null ? { a: '1' } : refusal);
+    });
+
+    it('snapshotCatchupEntries works, unless the version lacks it', async () => {
+      const start = store({ snapshotCatchupEntries: 10 }).then((etcd) => etcd.close());
+      if (label === 'etcd 3.4')
+        await expect(start).rejects.toThrow(/not defined: -snapshot-catchup/);
+      else await start;
     });
 
     it('history, diff and compaction work, and so do flags', async () => {
@@ -255,6 +271,82 @@ for (const { label, find, tags } of SERVERS) {
       const listed = (await cluster.client.cluster.members()).map(({ name }) => name);
       expect(listed.sort()).toEqual(cluster.names);
     });
+
+    it('a learner is promoted, and the leadership is moved', async () => {
+      await using cluster = await startCluster(2, { program: await find(), unhitFaults: 'ignore' });
+      const { name, clientUrls, client, memberId } = await cluster.addMember({ isLearner: true });
+      await expect(cluster.moveLeader(name)).rejects.toThrow('m3 is a learner');
+      await expect(cluster.promoteMember('m1')).rejects.toThrow('it is no learner');
+      const isolation = cluster.isolate(name);
+      await expect(cluster.promoteMember(name)).rejects.toThrow('cannot reach the leader');
+      isolation.clear();
+      await cluster.promoteMember(name);
+      for (const _ of ['moves', 'stays']) {
+        await cluster.moveLeader(name);
+        expect((await client.maintenance.status(clientUrls.join())).leader).toBe(memberId);
+      }
+      cluster.isolate('m1');
+      await expect(cluster.moveLeader('m1')).rejects.toThrow('cannot reach the leader');
+      await cluster.crash('m1');
+      await expect(cluster.moveLeader('m1')).rejects.toThrow('m1 is stopped');
+    });
+
+    it('a promotion and a removal by a client count towards the quorum', async () => {
+      await using cluster = await startCluster(2, { program: await find() });
+      const idOf = (name: string): bigint => BigInt(`0x${cluster.member(name).memberId}`);
+      // etcd refuses a change of members for some seconds after a start.
+      const accepted = (change: () => Promise<unknown>) =>
+        expect
+          .poll(() => change().then(() => 'accepted', String), { ...SOON, interval: 500 })
+          .toBe('accepted');
+      await cluster.addMember({ isLearner: true });
+      const [m1, m2, m3] = [idOf('m1'), cluster.member('m2').client, idOf('m3')];
+      await accepted(() => m2.rpc.memberPromote({ id: m3 }));
+      await cluster.crash('m1');
+      expect((await cluster.leader()).name).not.toBe('m1');
+      await cluster.moveLeader('m2');
+      for (const id of [m1, m3]) await accepted(() => m2.rpc.memberRemove({ id }));
+      await expect.poll(() => cluster.clientUrls, SOON).toHaveLength(1);
+      expect(await cluster.dump()).toEqual({});
+      expect((await cluster.leader()).name).toBe('m2');
+    });
+
+    it.each(['isolate', 'partition'] as const)(
+      '%s cuts the renewals of the minority alone',
+      async (how) => {
+        // A follower forwards renewals until it misses its leader, so that must take a while.
+        await using cluster = await three({ heartbeatInterval: 300, electionTimeout: 3000 });
+        const [leader, minority] = [await cluster.leader(), await cluster.follower()];
+        const others = cluster.names.filter((name) => name !== minority.name);
+        const majority = cluster.member(String(others.find((name) => name !== leader.name)));
+        const { id } = await leader.client.rpc.leaseGrant({ ttl: 600 });
+        const renew = ({ client }: Etcd, timeoutMs = SOON.timeout) =>
+          client.rpc.leaseKeepAlive({ id }, { timeoutMs });
+        await renew(minority);
+        const fault =
+          how === 'isolate'
+            ? cluster.isolate(minority.name)
+            : cluster.partition(others, [minority.name]);
+        // The first uses the connection that is open, and the second a new one.
+        for (const _ of [1, 2]) await expect(renew(minority, 700)).rejects.toThrow();
+        expect((await renew(majority)).ttl).toBe(600);
+        fault.clear();
+        await cluster.leader();
+        expect((await renew(minority)).ttl).toBe(600);
+      },
+    );
+
+    it.each([
+      { writes: 600, bytes: 1000, isCancelled: true },
+      { writes: 40, bytes: 300_000, isCancelled: false },
+    ])(
+      'a watcher is cut off during writes and a compaction: %j',
+      async ({ writes, bytes, isCancelled }) => {
+        await using etcd = await store();
+        const outcome = await watchBehindOutage(etcd, writes, bytes);
+        expect(outcome).toMatchObject({ isCancelled });
+      },
+    );
 
     it('a data directory is kept and opened again, and an address in use is refused', async () => {
       const dataDir = mkdtempSync(join(tmpdir(), 'etcd-kept-'));

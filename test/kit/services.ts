@@ -15,6 +15,7 @@ import {
 } from '../../src/index.ts';
 import { gatewayPut, mustPost, post, postJson } from '../support/post.ts';
 import { until } from '../support/until.ts';
+import { watchBehindOutage } from './cut-off-watcher.ts';
 
 export interface Service {
   readonly does: string;
@@ -194,6 +195,17 @@ const ABOUT_WATCHES: Service[] = [
     },
   },
   {
+    does: 'keeps a cache behind a black hole',
+    mistake: 'Ignores the cancellation of its watch',
+    error: /cache is stale/,
+    async test(program, isRight) {
+      await using etcd = await startEtcd({ program });
+      const { isCancelled, lastValue } = await watchBehindOutage(etcd, 600, 1000);
+      const cached = isRight && isCancelled ? await etcd.client.get('config') : lastValue;
+      assert.equal(cached?.trim(), '599', 'the cache is stale');
+    },
+  },
+  {
     does: 'watches a member that is cut off',
     mistake: 'Does not require a leader',
     error: /notices nothing/,
@@ -307,6 +319,21 @@ const ABOUT_LEASES: Service[] = [
       link.blackHole();
       await link.expireLeases();
       assert.ok(performance.now() > leadsUntilMs, 'there are two leaders');
+    },
+  },
+  {
+    does: 'renews its lease at a member that is cut off',
+    mistake: 'Tries no other member',
+    error: /cannot renew/,
+    async test(program, isRight) {
+      await using cluster = await startCluster(3, { program });
+      const [other, own] = [await cluster.leader(), await cluster.follower()];
+      const { id } = await own.client.rpc.leaseGrant({ ttl: 60 });
+      cluster.isolate(own.name);
+      await own.client.rpc.leaseKeepAlive({ id }, { timeoutMs: 1000 }).catch(() => {
+        assert.ok(isRight, 'it cannot renew');
+        return other.client.rpc.leaseKeepAlive({ id });
+      });
     },
   },
   {
@@ -470,6 +497,25 @@ const ABOUT_OUTAGES: Service[] = [
       partition.clear();
       await insist(follower.client, 'later', '');
       assert.equal(await leader.client.get('order'), 'cancelled', 'it was applied after all');
+    },
+  },
+  {
+    does: 'backs up at the leader',
+    mistake: 'Looks the leader up only once',
+    error: /at a follower/,
+    async test(program, isRight) {
+      await using cluster = await startCluster(2, { program });
+      const learner = await cluster.addMember({ isLearner: true });
+      const findLeader = async (): Promise<string> =>
+        (await learner.client.maintenance.status(learner.clientUrls.join())).leader;
+      const first = await findLeader();
+      await cluster.promoteMember(learner.name);
+      await cluster.moveLeader(learner.name);
+      assert.equal(
+        isRight ? await findLeader() : first,
+        learner.memberId,
+        'it works at a follower',
+      );
     },
   },
   {

@@ -84,6 +84,11 @@ const CLUSTER: Rows<'cluster'> = {
   restart: [null, async (cluster) => cluster.restart(await followerOf(cluster))],
   addMember: [null, (cluster) => cluster.addMember()],
   removeMember: ['m4 was down', async (c) => c.removeMember((await c.addMember()).name)],
+  promoteMember: [
+    null,
+    async (c) => c.promoteMember((await c.addMember({ isLearner: true })).name),
+  ],
+  moveLeader: [null, async (cluster) => cluster.moveLeader(await followerOf(cluster))],
   partition: ['etcd had no leader', (cluster) => cluster.partition(['m1'], ['m2'], ['m3'])],
   isolate: [NETWORK, async (cluster) => cluster.isolate(await followerOf(cluster))],
   disturb: [

@@ -64,7 +64,9 @@ it('the control API serves every documented route, with the documented request a
   const store = await call('POST', '/stores', { seed: { a: '1' }, tls: true, auth: true });
   const cluster = await call('POST', '/clusters', { size: 2 });
   const added = await on(cluster, 'addMember', { isLearner: true });
-  await on(cluster, 'removeMember', { name: added.name });
+  for (const name of ['promoteMember', 'moveLeader', 'removeMember']) {
+    await on(cluster, name, { name: added.name });
+  }
   for (const end of ['stop', 'crash']) {
     await on(cluster, end, { name: 'm2' });
     await on(cluster, 'restart', { name: 'm2' });

@@ -135,6 +135,21 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
    */
   removeMember(name: string): Promise<void>;
   /**
+   * Makes a learner a voting member, once it has caught up.
+   *
+   * @throws `Error` if there is no leader.
+   * @throws `ValueError` if the member is no learner, or is stopped, paused or cut off.
+   */
+  promoteMember(name: string): Promise<void>;
+  /**
+   * Transfers the leadership to a member, as `etcdctl move-leader` does, and waits until the others
+   * follow it. It does nothing if that member leads already.
+   *
+   * @throws `Error` if there is no leader, or if the member has not become the leader.
+   * @throws `ValueError` if the member is a learner, or is stopped, paused or cut off.
+   */
+  moveLeader(name: string): Promise<void>;
+  /**
    * Splits the network, so that members reach only those in the same group. A member in no group
    * reaches no other member. The partition replaces the previous one, and survives restarts.
    */
@@ -420,6 +435,39 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
       await host.wipe();
       await this.#membersChanged();
     });
+  }
+
+  promoteMember(name: string): Promise<void> {
+    const group = this.#group;
+    return group.exclusively(async () => {
+      const host = this.#host(name);
+      const leader = await this.#leaderReaching(host);
+      if (!host.raft?.isLearner) throw new ValueError(`cannot promote ${name}: it is no learner`);
+      const id = must(host.memberId, 'the member has started');
+      await group.changeMembers(leader, ({ rpc }) => rpc.memberPromote({ id }));
+      if (await group.poll(() => host.raft?.isLearner === false)) return;
+      throw new Error(`${name} has not learned of its promotion`);
+    });
+  }
+
+  moveLeader(name: string): Promise<void> {
+    const group = this.#group;
+    return group.exclusively(async () => {
+      const host = this.#host(name);
+      const leader = await this.#leaderReaching(host);
+      if (host.raft?.isLearner) throw new ValueError(`${name} is a learner: promote it first`);
+      if (host !== leader) await group.transferLeadership(leader, host);
+      if ((await group.followed()) !== host) throw new Error(`${name} has not become the leader`);
+    });
+  }
+
+  /** Returns the leader, once `host` has caught up with it. */
+  async #leaderReaching(host: Host): Promise<Host> {
+    const group = this.#group;
+    const leader = await group.followed();
+    await group.catchUp(host);
+    if (hasQuorum(group, host)) return leader;
+    throw new ValueError(`${host.name} cannot reach the leader: heal the cluster first`);
   }
 
   async #stepDown(leader: Host): Promise<void> {

@@ -2,12 +2,9 @@
 
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
-import { errors } from '../../../base/errors.ts';
 import type { Fault } from '../../../base/fault.ts';
-import { pause } from '../../../base/ports.ts';
 import type { MemberId } from '../../../base/types.ts';
 import { connectWith, type EtcdClient } from '../../../client/client.ts';
-import { ClientError } from '../../../client/errors.ts';
 import { op } from '../../../client/kv/txn.ts';
 import type { Channel } from '../../../client/runtime.ts';
 import { systemRuntime } from '../../../client/system-runtime.ts';
@@ -28,9 +25,8 @@ import { expireLeases } from './leases.ts';
 import { planFor } from './plan.ts';
 import { inspect, type Program } from './program.ts';
 
-/** etcd changes its membership only once the members have been connected for 5 s. */
-const HEALTH_WAIT_MS = 15_000;
-const HEALTH_POLL_MS = 250;
+/** How often the members are asked for their member lists during a wait. */
+const ASK_MS = 250;
 const LOGIN_OPTIONS = ['username', 'password', 'token'];
 
 export class ProgramGroup extends Group<ProgramHost> {
@@ -74,6 +70,9 @@ export class ProgramGroup extends Group<ProgramHost> {
     const { auth } = this.plan.kit;
     const { tls, ...given } = { ...this.connectOptions, ...(auth ? rootLogin(auth) : {}) };
     const login = Object.entries(given).filter(([name]) => LOGIN_OPTIONS.includes(name));
+    if ('username' in given && this.isCluster && !hasQuorum(this, host)) {
+      throw this.refusal(`reading ${host.name} without the quorum that a login takes`);
+    }
     // The certificate need not be valid for the loopback address, where the member is known to be.
     const options = {
       ...Object.fromEntries(login),
@@ -92,7 +91,7 @@ export class ProgramGroup extends Group<ProgramHost> {
 
   /** A read inside a transaction is linearizable. A learner serves no such read. */
   protected async awaitApplied(host: ProgramHost, canAsk: boolean): Promise<void> {
-    if (!canAsk || host.isLearner) return;
+    if (!canAsk || host.raft?.isLearner) return;
     const barrier = op.get('\0');
     await this.withClient(host, (client) => client.txn().do(barrier).commit({ repeatable: true }));
   }
@@ -106,8 +105,33 @@ export class ProgramGroup extends Group<ProgramHost> {
     return this.elected();
   }
 
+  /** Clients may change the membership, so the list is that of the member that knows best. */
   voters(): readonly MemberId[] {
-    return this.hosts.flatMap(({ isLearner, memberId }) => (isLearner ? [] : (memberId ?? [])));
+    const rank = ({ raft }: ProgramHost): number =>
+      raft ? 2 * raft.term + Number(raft.isLeader) : -1;
+    const [best] = this.hosts
+      .filter(({ members }) => members.length > 0)
+      .sort((a, b) => rank(b) - rank(a));
+    if (best === undefined) return this.hosts.flatMap(({ memberId }) => memberId ?? []);
+    return best.members.flatMap(({ id, isLearner }) => (isLearner ? [] : id));
+  }
+
+  async #askMembers(): Promise<void> {
+    await Promise.all(this.hosts.map((host) => host.askMembers()));
+  }
+
+  override async poll<T>(look: () => T, elections?: number): Promise<T> {
+    await this.#askMembers();
+    const stop = this.time.clock.every(ASK_MS, () => void this.#askMembers());
+    return super.poll(look, elections).finally(stop);
+  }
+
+  override current(what: string): Promise<ProgramHost> {
+    return this.#askMembers().then(() => super.current(what));
+  }
+
+  override catchUp(host: ProgramHost): Promise<void> {
+    return this.#askMembers().then(() => super.catchUp(host));
   }
 
   protected hasOutsiders(): boolean {
@@ -125,10 +149,9 @@ export class ProgramGroup extends Group<ProgramHost> {
     host: ProgramHost,
     isLearner: boolean,
   ): Promise<readonly ListedMember[]> {
-    const { member, members } = await this.#change(leader, ({ rpc }) =>
+    const { member, members } = await this.changeMembers(leader, ({ rpc }) =>
       rpc.memberAdd({ peerUrls: host.peerUrls, isLearner }),
     );
-    host.isLearner = isLearner;
     host.listedId = must(member, 'the response has the new member').id;
     // The new member may fetch the member list from any of the others.
     const others = this.hosts.filter((each) => hasQuorum(this, each));
@@ -138,22 +161,10 @@ export class ProgramGroup extends Group<ProgramHost> {
 
   async delist(leader: ProgramHost, host: ProgramHost): Promise<void> {
     const id = must(host.memberId, 'the member has started');
-    await this.#change(leader, async ({ rpc }) => {
+    await this.changeMembers(leader, async ({ rpc }) => {
       const { members } = await rpc.memberList();
       if (members.some((member) => member.id === id)) await rpc.memberRemove({ id });
     });
-  }
-
-  async #change<T>(leader: ProgramHost, change: (client: EtcdClient) => Promise<T>): Promise<T> {
-    const { clock } = this.time;
-    for (const endMs = clock.monotonic() + HEALTH_WAIT_MS; ; await pause(clock, HEALTH_POLL_MS)) {
-      try {
-        return await this.withClient(leader, change);
-      } catch (error) {
-        const isEarly = error instanceof ClientError && error.is(errors.unhealthy);
-        if (!isEarly || clock.monotonic() > endMs) throw error;
-      }
-    }
   }
 
   async transferLeadership(leader: ProgramHost, successor: ProgramHost): Promise<void> {

@@ -4,6 +4,7 @@
  */
 
 import { existsSync } from 'node:fs';
+import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
 import { type Fault, FaultSet } from '../../../base/fault.ts';
@@ -14,14 +15,21 @@ import { splitUrl } from '../../../config/url.ts';
 import type { StopMode } from '../../../member/member.ts';
 import { memberClock } from '../../../platform/clock.ts';
 import { FaultProxy } from '../../../platform/fault-proxy.ts';
-import { memberCalling, type PeerProxy, type Rule } from '../../../platform/peer-proxy.ts';
+import {
+  type CallerOf,
+  memberCalling,
+  type PeerProxy,
+  type Rule,
+} from '../../../platform/peer-proxy.ts';
 import { type Processes, signalAll } from '../../../platform/processes.ts';
+import { groupCalling } from '../../../platform/socket-owner.ts';
 import { ListenError } from '../../../server/front/listener.ts';
 import type { Interceptor } from '../calls/interceptor.ts';
 import type { PeerFaults } from '../faults/peer-faults.ts';
 import { Host, type RaftStatus } from '../group/host.ts';
 import type { ServerLogs } from '../group/server-logs.ts';
 import type { Plan } from '../options.ts';
+import { fetchMembers, type MemberList } from './member-list.ts';
 import { commandOf, environment, type Program } from './program.ts';
 import { RunLog } from './run-log.ts';
 
@@ -50,8 +58,8 @@ const START_SECONDS_MAX = 60;
 
 export class ProgramHost extends Host {
   hadData = false;
-  /** Whether the kit has added the member as a learner. */
-  isLearner = false;
+  /** The member list that the member has last reported. */
+  members: MemberList = [];
   /** The member's ID in the member list, before its first start. */
   listedId: MemberId | null = null;
   readonly #around: Surroundings;
@@ -124,10 +132,23 @@ export class ProgramHost extends Host {
     const client = await this.ports.choose(`${splitUrl(this.#frontUrl).scheme}://127.0.0.1:0`);
     this.#own = { client, peers: isCluster ? await chosen(['http://127.0.0.1:0']) : this.peerUrls };
     if (!isCluster) return;
-    const callerOf = memberCalling(
+    const named = memberCalling(
       (port) => hosts.find(({ peerUrls }) => portOf(peerUrls) === port)?.name,
     );
+    const callerOf: CallerOf = (head, socket) => named(head) ?? this.#owner(head, socket);
     await peers.forward(this.name, portOf(this.peerUrls), portOf(this.#own.peers), callerOf);
+  }
+
+  /** A forwarded call, such as a renewal, does not name its sender. Only a fault needs to know it. */
+  #owner(head: string, socket: Socket): string | undefined {
+    const { hosts, network, processes } = this.#around;
+    if (!head.startsWith('POST ') || network.faults.active.length === 0) return undefined;
+    const names = new Map(hosts.map(({ name }) => [processes.pidOf(name), name]));
+    const group = groupCalling(
+      socket,
+      [...names.keys()].filter((pid) => pid !== undefined),
+    );
+    return group === undefined ? undefined : names.get(group);
   }
 
   async start(once: GivenSettings = {}): Promise<void> {
@@ -135,9 +156,7 @@ export class ProgramHost extends Host {
     const command = commandOf(program, this.#settingsOfProgram(once));
     this.hadData = existsSync(join(must(this.settings.dataDir, 'a data directory'), 'member'));
     const prefix = isCluster ? `${this.name} ` : '';
-    const log = new RunLog(processes.logOf(this.name), this.isLearner, (line) =>
-      logs.relay(prefix, line),
-    );
+    const log = new RunLog(processes.logOf(this.name), (line) => logs.relay(prefix, line));
     const run = { log, ended: new AbortController() };
     const stopReading = memberClock.every(LOG_READ_MS, () => log.update());
     run.ended.signal.addEventListener('abort', stopReading);
@@ -197,6 +216,15 @@ export class ProgramHost extends Host {
     await this.#front.forward(this.directUrl, port).catch((cause: Error) => {
       throw new ListenError(`listen ${address}: ${cause.message}`, { cause });
     });
+  }
+
+  /** Updates `members`. A member that does not respond keeps its last list. */
+  async askMembers(): Promise<void> {
+    const log = this.#run?.log;
+    if (log?.isListening !== true || this.isPaused || !this.#around.isCluster) return;
+    const url = must(this.#own?.peers[0], 'the host listens');
+    this.members = await fetchMembers(url).catch(() => this.members);
+    log.isLearner = this.members.some(({ id, isLearner }) => isLearner && id === this.memberId);
   }
 
   readLog(): void {

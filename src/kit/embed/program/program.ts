@@ -44,6 +44,8 @@ async function ask(path: string): Promise<Program> {
   const isEtcdNode = about.includes('etcd-node Version');
   const help = isEtcdNode ? '' : await outputOf(path, '--help');
   const flags = new Set(help.match(/(?<=^\s*--)[\w-]+/gm));
+  // etcd 3.5 has this flag, but its help does not list it.
+  if (version.startsWith('3.5.')) flags.add('experimental-snapshot-catchup-entries');
   const experimental = flagNames.filter(
     (name) => !flags.has(name) && flags.has(`experimental-${name}`),
   );

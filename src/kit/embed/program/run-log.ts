@@ -26,7 +26,8 @@ export class RunLog implements RaftStatus {
   term = 0;
   /** The log does not tell it. */
   readonly commit = 0;
-  readonly isLearner: boolean;
+  /** The host sets it from the member list. */
+  isLearner = false;
   isListening = false;
   isServing = false;
   hasClusterVersion = false;
@@ -39,10 +40,9 @@ export class RunLog implements RaftStatus {
   #partial = '';
 
   /** Begins at the current end of the file, which earlier runs have written too. */
-  constructor(path: string, isLearner: boolean, onLine: (line: LoggedLine) => void) {
+  constructor(path: string, onLine: (line: LoggedLine) => void) {
     this.#file = openSync(path, 'a+', 0o600);
     this.#position = fstatSync(this.#file).size;
-    this.isLearner = isLearner;
     this.#onLine = onLine;
   }
 

@@ -224,6 +224,8 @@ export const OPERATIONS = {
       creates: 'member',
     },
     removeMember: { summary: 'Remove a member and delete its data', params },
+    promoteMember: { summary: 'Make a learner a voting member', params },
+    moveLeader: { summary: 'Transfer the leadership to a member', params },
     partition: {
       summary: 'Let members reach only those in the same group',
       params: {
