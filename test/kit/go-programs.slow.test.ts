@@ -13,11 +13,6 @@ import { EMBEDDED, ETCD_3_7 } from '../support/etcd-programs.ts';
 import { clientPrograms } from '../support/go-programs.mjs';
 
 const RUN_MS_MAX = 100_000;
-/**
- * This program fails on etcd only if its writes are fast. At a follower, or behind the kit's proxy,
- * it can pass for a minute. The embedded server must fail it everywhere.
- */
-const RARE_ON_ETCD = 'observer-sees-every-leader';
 const orderSeed = Number(process.env['SEED'] ?? 1);
 const executable = await clientPrograms();
 
@@ -56,22 +51,17 @@ describe.each([
       ["Go's etcd", ETCD_3_7],
       ['the embedded server', EMBEDDED],
     ])('on %s', (_, program) => {
-      const isReliable = (name: string): boolean => program === EMBEDDED || name !== RARE_ON_ETCD;
-
-      it.each(names.filter(isReliable))(`${verdict} on one member: %s`, async (name) => {
+      it.each(names)(`${verdict} on one member: %s`, async (name) => {
         await using etcd = await startEtcd({ program, orderSeed });
         await expectVerdict(name, etcd.clientUrls.join(), verdict);
       });
 
-      it.each([...names, ...clusterNames].filter(isReliable))(
-        `${verdict} on three members: %s`,
-        async (name) => {
-          await using cluster = await startCluster(3, { program, orderSeed });
-          // A program for one member talks to a follower.
-          const { clientUrls } = clusterNames.includes(name) ? cluster : await cluster.follower();
-          await expectVerdict(name, clientUrls.join(), verdict);
-        },
-      );
+      it.each([...names, ...clusterNames])(`${verdict} on three members: %s`, async (name) => {
+        await using cluster = await startCluster(3, { program, orderSeed });
+        // A program for one member talks to a follower.
+        const { clientUrls } = clusterNames.includes(name) ? cluster : await cluster.follower();
+        await expectVerdict(name, clientUrls.join(), verdict);
+      });
     });
 
     it.each(clusterNames)(

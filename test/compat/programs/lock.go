@@ -1,11 +1,13 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"strconv"
 	"sync/atomic"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
@@ -41,11 +43,29 @@ func freeLockHasATaker(r *round) {
 	assume(taken.Load(), "every TryLock failed, yet nobody holds the lock")
 }
 
+// lateWatcher creates each watch after a delay, as a client on a distant or busy machine does.
+type lateWatcher struct {
+	clientv3.Watcher
+	delay time.Duration
+}
+
+func (w lateWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	time.Sleep(w.delay)
+	return w.Watcher.Watch(ctx, key, opts...)
+}
+
 // A running observer reports every leader, however short its term.
+//
+// It misses one if its watch is created after the resignation, and so waits up to 100 ms to be
+// synced. An observer without a delay nearly always wins that race against a write to a disk.
 func observerSeesEveryLeader(r *round) {
 	e := concurrency.NewElection(r.session(), r.key(0))
 	check(e.Campaign(r.ctx, "a"))
-	ch := concurrency.NewElection(r.session(), r.key(0)).Observe(r.ctx)
+	late := clientv3.NewCtxClient(r.ctx)
+	late.KV, late.Lease = r.c.KV, r.c.Lease
+	late.Watcher = lateWatcher{r.watcher, time.Duration(r.n%20) * time.Millisecond}
+	observer := must(concurrency.NewSession(late, concurrency.WithContext(r.ctx)))
+	ch := concurrency.NewElection(observer, r.key(0)).Observe(r.ctx)
 	leader := func() string {
 		resp, ok := <-ch
 		if !ok {
