@@ -34,6 +34,9 @@ client-transport-security:
 
 A text setting keeps its spelling, so \`name: 1.10\` is not read as the number 1.1. As in
 etcd, \`n\`, \`yes\`, \`on\` and \`off\` are booleans, so quote them in a name. Unknown and repeated settings log a warning, or stop the start if they concern access, backups or the audit log.
+
+A member without data also refuses to start if \`data-dir\`, \`initial-cluster\`, \`discovery-srv\`, \`discovery-endpoints\` or \`ext-join\` is given in a form that is ignored, and nothing else sets it.
+Such forms are a misspelled key or variable, and a flag or variable beside \`--config-file\`.
 `;
 
 function table(title: string, head: readonly string[], rows: readonly string[][]): string {

@@ -10,12 +10,9 @@ import type { ConnectOptions } from '../../client/transport/connection.ts';
 import type { WatchEvent } from '../../client/watch/watch.ts';
 import { checkFields } from '../../config/check-fields.ts';
 import { delayOf } from '../../config/durations.ts';
-import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls, Outage } from './calls/types.ts';
-import { rethrowVisibly } from './disposal.ts';
 import type { DiskFault } from './faults/disk.ts';
 import type { PeerRule } from './faults/peer-faults.ts';
-import type { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
 import { membersToStart, type StoredMembers, writeMembersFile } from './group/members-file.ts';
 import { hasQuorum } from './group/quorum.ts';
@@ -25,9 +22,9 @@ import type { ClientLink, LinkOptions } from './link.ts';
 import { type Etcd, MemberHandle } from './member.ts';
 import { embedded, openGroup } from './open-group.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
-import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
-import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
-import type { KeyScope } from './state/key-scope.ts';
+import type { Rewindable } from './state/checkpoints.ts';
+import type { Difference, SeedValue } from './state/contents.ts';
+import { StoreHandle } from './store-handle.ts';
 
 /**
  * Options for every member; the cluster chooses names and URLs. `heartbeatInterval` and
@@ -263,8 +260,7 @@ export async function startCluster(
 
 const CUT = { loss: 1, delayMs: 0 } as const;
 
-export class ClusterHandle extends ScopedCalls implements EtcdCluster {
-  readonly #group: Group;
+export class ClusterHandle extends StoreHandle implements EtcdCluster {
   readonly #handles = new Map<Host, MemberHandle>();
   /**
    * The latest partition, and the latest `disturb` fault of each direction (keyed by `from to`). A
@@ -276,10 +272,10 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
 
   static async start(size: number, plan: Plan): Promise<ClusterHandle> {
     const members = membersToStart(plan.settings.dataDir, size);
-    const cluster = new ClusterHandle(await openGroup(plan, true));
+    const cluster = new ClusterHandle(await openGroup(plan, true), {});
     for (const entry of members) cluster.#addHost(entry);
     try {
-      await cluster.#group.start();
+      await cluster.group.start();
       await cluster.#membersChanged();
     } catch (error) {
       await cluster.close();
@@ -288,59 +284,30 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
     return cluster;
   }
 
-  private constructor(group: Group) {
-    super(group, {});
-    this.#group = group;
-  }
-
-  get group(): Group {
-    return this.#group;
+  protected read<T>(what: string, work: (client: EtcdClient) => Promise<T>): Promise<T> {
+    return this.group.readCurrent(what, work);
   }
 
   protected checkCan(use: string): void {
-    if (use !== 'read') this.#group.checkOpen();
+    if (use !== 'read') this.group.checkOpen();
   }
 
   get names(): readonly string[] {
-    return this.#group.hosts.map(({ name }) => name);
+    return this.group.hosts.map(({ name }) => name);
   }
 
   get clientUrls(): string[] {
-    return this.#group.hosts.flatMap(({ isRunning, clientUrls }) => (isRunning ? clientUrls : []));
+    return this.group.hosts.flatMap(({ isRunning, clientUrls }) => (isRunning ? clientUrls : []));
   }
 
   get client(): EtcdClient {
     return must(this.#client, 'the cluster has started');
   }
 
-  get connectOptions(): ConnectOptions {
-    return this.#group.connectOptions;
-  }
-
-  get orderSeed(): number | null {
-    return this.#group.orderSeed;
-  }
-
-  get program(): string | null {
-    return this.#group.plan.program;
-  }
-
-  get caFile(): string | null {
-    return this.#group.certificate?.caFile ?? null;
-  }
-
   member(name: string): Etcd {
     const host = this.#host(name);
-    this.#group.checkRunning(host);
+    this.group.checkRunning(host);
     return this.#handle(host);
-  }
-
-  async advance(duration: string | number): Promise<void> {
-    return embedded(this.#group, 'advance()').advance(duration);
-  }
-
-  expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]> {
-    return this.#group.expireLeases(options);
   }
 
   async leader(): Promise<Etcd> {
@@ -348,7 +315,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   async follower(): Promise<Etcd> {
-    const group = this.#group;
+    const group = this.group;
     const leader = await this.#leader();
     const follows = (host: Host): boolean =>
       host !== leader &&
@@ -361,7 +328,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   async #leader(): Promise<Host> {
-    const group = this.#group;
+    const group = this.group;
     group.checkOpen();
     const leader = await group.time.during(group.followed());
     const cutOff = group.hosts.filter((host) => host.isRunning && !hasQuorum(group, host));
@@ -371,31 +338,31 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
 
   async stop(name: string): Promise<Fault> {
     const host = this.#host(name);
-    const shutDown = (): Promise<Fault> => this.#group.shutDown(host, 'stop');
-    return this.#group.promptly(() => this.#handle(host).closeClientAnd(shutDown));
+    const shutDown = (): Promise<Fault> => this.group.shutDown(host, 'stop');
+    return this.group.promptly(() => this.#handle(host).closeClientAnd(shutDown));
   }
 
   crash(name: string): Promise<Fault> {
-    return this.#group.promptly(async () => {
+    return this.group.promptly(async () => {
       const host = this.#host(name);
-      const crashed = this.#group.crash(host);
+      const crashed = this.group.crash(host);
       return this.#handle(host).closeClientAnd(() => crashed);
     });
   }
 
   restart(name: string): Promise<MemberHandle> {
-    return this.#group.exclusively(async () => {
+    return this.group.exclusively(async () => {
       const host = this.#host(name);
       const member = this.#handle(host);
-      member.outage = await member.closeClientAnd(() => this.#group.restart(host));
+      member.outage = await member.closeClientAnd(() => this.group.restart(host));
       return member;
     });
   }
 
   async addMember(options: { readonly isLearner?: boolean } = {}): Promise<Etcd> {
     checkFields('addMember()', options, { isLearner: 'a boolean' });
-    return this.#group.exclusively(async () => {
-      const leader = await this.#group.elected();
+    return this.group.exclusively(async () => {
+      const leader = await this.group.elected();
       const host = this.#addHost({ name: `m${this.#lastNumber + 1}` });
       try {
         await this.#join(host, leader, options.isLearner ?? false);
@@ -409,7 +376,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   async #join(host: Host, leader: Host, isLearner: boolean): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     if (!group.network.connects(host, leader)) {
       throw new ValueError('a new member could not reach the leader: clear the partition first');
     }
@@ -424,7 +391,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   removeMember(name: string): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     return group.exclusively(async () => {
       const host = this.#host(name);
       if ((await group.elected()) === host) await this.#stepDown(host);
@@ -438,7 +405,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   promoteMember(name: string): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     return group.exclusively(async () => {
       const host = this.#host(name);
       const leader = await this.#leaderReaching(host);
@@ -451,7 +418,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   moveLeader(name: string): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     return group.exclusively(async () => {
       const host = this.#host(name);
       const leader = await this.#leaderReaching(host);
@@ -463,7 +430,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
 
   /** Returns the leader, once `host` has caught up with it. */
   async #leaderReaching(host: Host): Promise<Host> {
-    const group = this.#group;
+    const group = this.group;
     const leader = await group.followed();
     await group.catchUp(host);
     if (hasQuorum(group, host)) return leader;
@@ -471,7 +438,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   async #stepDown(leader: Host): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     const successor = group.hosts.find(
       (host) => host !== leader && hasQuorum(group, host) && !host.raft?.isLearner,
     );
@@ -498,18 +465,18 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   isolate(name: string, options: { readonly clients?: boolean } = {}): Fault {
     const { hasClients } = this.#host(name);
     checkFields('isolate()', options, { clients: 'a boolean' });
-    const fault = this.#group.network.faults.add({
+    const fault = this.group.network.faults.add({
       ...CUT,
       covers: (from, to) => from === name || to === name,
       clientsOf: options.clients === true ? name : undefined,
     });
     if (options.clients === true && hasClients) fault.hits++;
-    if (options.clients === true) fault.onClear(() => this.#group.clients.expectDisconnects());
+    if (options.clients === true) fault.onClear(() => this.group.clients.expectDisconnects());
     return this.logged(fault, 'isolate', name, options);
   }
 
   disturb(from: string, to: string, how: LinkFault): Fault {
-    embedded(this.#group, 'disturb()');
+    embedded(this.group, 'disturb()');
     checkFields('disturb()', how, { delay: null, loss: 'a number' });
     const { delay = 0, loss = 0 } = how;
     if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
@@ -534,70 +501,18 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   link(options: LinkOptions = {}): Promise<ClientLink> {
-    return this.#group.link(() => this.#allClientUrls(), options);
-  }
-
-  serverLog(): ServerLog {
-    return this.#group.serverLog();
-  }
-
-  beginCleanup(): void {
-    this.#group.beginCleanup();
-  }
-
-  beginTest(): void {
-    this.#group.beginTest();
-  }
-
-  endTest(): void {
-    this.#group.endTest();
-  }
-
-  heal(): void {
-    this.#group.heal();
-  }
-
-  async checkpoint(scope?: KeyScope): Promise<Checkpoint> {
-    return embedded(this.#group, 'checkpoint()').checkpoints.checkpoint(scope);
-  }
-
-  async rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
-    return embedded(this.#group, 'rewind()').checkpoints.rewind(checkpoint, options);
-  }
-
-  reset(): Promise<void> {
-    return this.#group.reset();
-  }
-
-  put(key: SeedValue, value: SeedValue): Promise<number> {
-    return this.#group.put(key, value);
-  }
-
-  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
-    return this.#group.readCurrent('dump()', dumpOf) as Promise<Record<string, Value>>;
-  }
-
-  history(key: Text): Promise<readonly WatchEvent[]> {
-    return this.#group.readCurrent('history()', (client) => client.history(key));
-  }
-
-  diff(from: number, to?: number): Promise<Record<string, Difference>> {
-    return this.#group.readCurrent('diff()', (client) => differences(client, from, to));
+    return this.group.link(() => this.#allClientUrls(), options);
   }
 
   close(): Promise<void> {
-    return this.#group.withVerdict(async () => {
+    return this.group.withVerdict(async () => {
       const clients = [...this.#handles.values()].map((handle) => handle.closeClient());
-      await Promise.all([...clients, this.#client?.close(), this.#group.close()]);
+      await Promise.all([...clients, this.#client?.close(), this.group.close()]);
     });
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close().catch(rethrowVisibly);
-  }
-
   #addHost({ name, peerUrls }: StoredMembers[number]): Host {
-    const group = this.#group;
+    const group = this.group;
     const { isInMemory, settings } = group.plan;
     this.#lastNumber = Math.max(this.#lastNumber, Number(name.slice(1)));
     return group.addHost({
@@ -608,7 +523,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   async #dropHost(host: Host): Promise<void> {
-    const { hosts } = this.#group;
+    const { hosts } = this.group;
     await Promise.all([this.#handles.get(host)?.closeClient(), host.stop('together')]);
     hosts.splice(hosts.indexOf(host), 1);
     host.ports.release();
@@ -616,7 +531,7 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   async #membersChanged(): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     const { dataDir } = group.plan.settings;
     if (dataDir !== undefined) await writeMembersFile(dataDir, group.hosts);
     if (this.#client === null) this.#client = group.connect(this.#allClientUrls());
@@ -625,25 +540,25 @@ export class ClusterHandle extends ScopedCalls implements EtcdCluster {
   }
 
   #allClientUrls(): readonly string[] {
-    return this.#group.hosts.flatMap(({ clientUrls }) => clientUrls);
+    return this.group.hosts.flatMap(({ clientUrls }) => clientUrls);
   }
 
   #replace(key: string, rule: PeerRule): Fault {
     this.#replaceable.get(key)?.clear();
-    const fault = this.#group.network.faults.add(rule);
+    const fault = this.group.network.faults.add(rule);
     this.#replaceable.set(key, fault);
     return fault;
   }
 
   #host(name: string): Host {
-    const found = this.#group.hosts.find((host) => host.name === name);
+    const found = this.group.hosts.find((host) => host.name === name);
     if (found !== undefined) return found;
     const given = typeof name === 'object' ? '(pass its name, not an object)' : name;
     throw new ValueError(`unknown member ${given}: the cluster has ${this.names.join(', ')}`);
   }
 
   #handle(host: Host): MemberHandle {
-    const handle = this.#handles.get(host) ?? new MemberHandle(this.#group, host);
+    const handle = this.#handles.get(host) ?? new MemberHandle(this.group, host);
     this.#handles.set(host, handle);
     return handle;
   }

@@ -11,10 +11,8 @@ import type { WatchEvent } from '../../client/watch/watch.ts';
 import type { MemberStep } from '../../cluster/member-changes.ts';
 import type { Member } from '../../member/member.ts';
 import type { Registry } from '../../metrics/prom-registry.ts';
-import { ScopedCalls } from './calls/controls.ts';
 import type { CallControls, Outage } from './calls/types.ts';
 import { MemberOutage } from './calls/unhit.ts';
-import { rethrowVisibly } from './disposal.ts';
 import type { DiskFault } from './faults/disk.ts';
 import type { EmbeddedGroup } from './group/embedded-group.ts';
 import type { EmbeddedHost } from './group/embedded-host.ts';
@@ -25,9 +23,9 @@ import type { ExpiredLease, ExpireOptions } from './leases/expiry.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { embedded, openGroup } from './open-group.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
-import type { Checkpoint, Rewindable, RewindOptions, Rewound } from './state/checkpoints.ts';
-import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
-import type { KeyScope } from './state/key-scope.ts';
+import type { Rewindable } from './state/checkpoints.ts';
+import type { Difference, SeedValue } from './state/contents.ts';
+import { StoreHandle } from './store-handle.ts';
 
 /**
  * A member, returned by `startEtcd` or `EtcdCluster.member`. Methods that need a
@@ -226,11 +224,10 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
 }
 
 /** Implements `Etcd` for one member. The object stays valid across restarts and resets. */
-export class MemberHandle extends ScopedCalls implements Etcd, Outage {
+export class MemberHandle extends StoreHandle implements Etcd, Outage {
   readonly name: string;
   /** The outage of its cluster's latest `restart`, which returns this member as the handle. */
   outage: Fault = new MemberOutage();
-  readonly #group: Group;
   readonly #host: Host;
   /** The client is created on first use, so that it does not slow down the start. */
   #client: EtcdClient | null = null;
@@ -243,12 +240,7 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
   constructor(group: Group, host: Host) {
     super(group, { member: host.name });
     this.name = host.name;
-    this.#group = group;
     this.#host = host;
-  }
-
-  get group(): Group {
-    return this.#group;
   }
 
   get member(): Member {
@@ -257,7 +249,7 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
 
   /** Returns the group and the host for `what`, which needs a member in this process. */
   #inside(what: string): { group: EmbeddedGroup; host: EmbeddedHost } {
-    return { group: embedded(this.#group, what), host: this.#host as EmbeddedHost };
+    return { group: embedded(this.group, what), host: this.#host as EmbeddedHost };
   }
 
   get memberId(): string {
@@ -286,38 +278,14 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
       this.#client = null;
       this.#closedAt = null;
     }
-    this.#client ??= this.#group.connect(this.clientUrls);
+    this.#client ??= this.group.connect(this.clientUrls);
     if (this.#closedAt !== null) void this.#client.close();
     return this.#client;
   }
 
-  get connectOptions(): ConnectOptions {
-    return this.#group.connectOptions;
-  }
-
-  get orderSeed(): number | null {
-    return this.#group.orderSeed;
-  }
-
-  get program(): string | null {
-    return this.#group.plan.program;
-  }
-
-  get caFile(): string | null {
-    return this.#group.certificate?.caFile ?? null;
-  }
-
-  async advance(duration: string | number): Promise<void> {
-    return embedded(this.#group, 'advance()').advance(duration);
-  }
-
-  expireLeases(options: ExpireOptions): Promise<readonly ExpiredLease[]> {
-    return this.#group.expireLeases(options);
-  }
-
   protected checkCan(use: string): void {
     if (use === 'inject') this.checkRunning();
-    else if (use === 'wait') this.#group.checkOpen();
+    else if (use === 'wait') this.group.checkOpen();
   }
 
   disturbDisk(fault: DiskFault = {}): Fault {
@@ -331,15 +299,7 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
   }
 
   link(options: LinkOptions = {}): Promise<ClientLink> {
-    return this.#group.link(() => this.clientUrls, options);
-  }
-
-  serverLog(): ServerLog {
-    return this.#group.serverLog();
-  }
-
-  heal(): void {
-    this.#group.heal();
+    return this.group.link(() => this.clientUrls, options);
   }
 
   async fork(): Promise<Etcd> {
@@ -348,68 +308,36 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
     return new MemberHandle(fork, must(fork.hosts[0], 'a host'));
   }
 
-  async checkpoint(scope?: KeyScope): Promise<Checkpoint> {
-    return embedded(this.#group, 'checkpoint()').checkpoints.checkpoint(scope);
-  }
-
-  async rewind(checkpoint: Checkpoint | string, options?: RewindOptions): Promise<Rewound> {
-    return embedded(this.#group, 'rewind()').checkpoints.rewind(checkpoint, options);
-  }
-
-  reset(): Promise<void> {
-    return this.#group.reset();
-  }
-
-  put(key: SeedValue, value: SeedValue): Promise<number> {
-    return this.#group.put(key, value);
-  }
-
-  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
-    return this.#read(dumpOf) as Promise<Record<string, Value>>;
-  }
-
-  history(key: Text): Promise<readonly WatchEvent[]> {
-    return this.#read((client) => client.history(key));
-  }
-
-  diff(from: number, to?: number): Promise<Record<string, Difference>> {
-    return this.#read((client) => differences(client, from, to));
-  }
-
   async changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]> {
-    const group = embedded(this.#group, 'changeMembers()');
+    const group = embedded(this.group, 'changeMembers()');
     const members = await group.time.during(this.member.changeMembers(steps.map(stepOf)));
     await group.time.during(group.spread(this.member));
     return members.map(({ id }) => hexId(id));
   }
 
   async metricsRegistry(): Promise<Registry> {
-    embedded(this.#group, 'metricsRegistry()');
+    embedded(this.group, 'metricsRegistry()');
     return this.member.metricsRegistry();
   }
 
   async close(): Promise<void> {
-    const group = this.#group;
+    const group = this.group;
     if (!group.isCluster) return group.withVerdict(() => this.closeClientAnd(() => group.close()));
     const stop = (): Promise<Fault> => this.#host.stop('alone').then(() => new MemberOutage());
     await group.promptly(() => this.closeClientAnd(stop));
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close().catch(rethrowVisibly);
-  }
-
   stop(): Promise<Fault> {
-    return this.#group.promptly(() => this.#group.shutDown(this.#host, 'stop'));
+    return this.group.promptly(() => this.group.shutDown(this.#host, 'stop'));
   }
 
   async crash(): Promise<Fault> {
-    this.#group.checkOpen();
-    return this.#group.promptly(() => this.#group.crash(this.#host));
+    this.group.checkOpen();
+    return this.group.promptly(() => this.group.crash(this.#host));
   }
 
   restart(): Promise<Fault> {
-    return this.#group.exclusively(() => this.#group.restart(this.#host));
+    return this.group.exclusively(() => this.group.restart(this.#host));
   }
 
   optional(): this {
@@ -418,27 +346,15 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
   }
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {
-    return embedded(this.#group, 'advance()').expiredLeases(ids);
+    return embedded(this.group, 'advance()').expiredLeases(ids);
   }
 
   checkRunning(): void {
-    this.#group.checkRunning(this.#host);
-  }
-
-  beginCleanup(): void {
-    this.#group.beginCleanup();
-  }
-
-  beginTest(): void {
-    this.#group.beginTest();
-  }
-
-  endTest(): void {
-    this.#group.endTest();
+    this.group.checkRunning(this.#host);
   }
 
   checkResettable(): void {
-    this.#group.checkResettable();
+    this.group.checkResettable();
   }
 
   async closeClient(): Promise<void> {
@@ -450,8 +366,8 @@ export class MemberHandle extends ScopedCalls implements Etcd, Outage {
     return (await Promise.all([this.closeClient(), stop()]))[1];
   }
 
-  #read<T>(read: (client: EtcdClient) => Promise<T>): Promise<T> {
-    return this.#group.read(this.#host, read);
+  protected read<T>(_what: string, work: (client: EtcdClient) => Promise<T>): Promise<T> {
+    return this.group.read(this.#host, work);
   }
 }
 
