@@ -81,6 +81,8 @@ export class Loop {
   readonly #heldProposals: Message[] = [];
   /** Whether proposals are held back until applied data has been written to the backend. */
   #proposalsAwaitFlush = false;
+  /** Whether a peer has responded that this member was removed. */
+  #isReportedRemoved = false;
   /** The monotonic time at which the current or latest turn of the loop began. */
   #nowMs: number;
   /** The monotonic time up to which Raft has been given its ticks. */
@@ -134,7 +136,10 @@ export class Loop {
       refused: () => this.#link.seemsDead && this.schedule(),
       snapshot: (message, body) =>
         snapshots.receive(message, body, () => this.#stepSnapshot(message)),
-      removed: () => peerList.removed(),
+      removed: () => {
+        this.#isReportedRemoved = true;
+        peerList.removed();
+      },
     });
     peers.setMembers(remotes, new Set());
     peerList.update(durability.state);
@@ -377,6 +382,9 @@ export class Loop {
     const isLeader = raft.state === 'leader';
     this.#proposalsAwaitFlush = durability.state.rows.stagedBytes > limits.stagedBytesMax;
     if (lead === null || walGuard.holdsProposals || this.#proposalsAwaitFlush) return;
+    // Members that a forced start has removed are still a quorum until they exit. A write that they
+    // acknowledged in that time would be lost.
+    if (this.#isReportedRemoved) return;
     if (!isLeader && this.#link.isReconnecting(this.#nowMs)) return;
     if (!this.#behavior.rescuesWrites) return proposals.submitTo(raft, false);
     // A forwarded proposal can be retried after an election only if it is bound to the current

@@ -147,8 +147,8 @@ export const verdictOn = {
     lists: readonly ListedCluster[],
     self: MemberId,
   ): Verdict<'continue'> | StopVerdict {
-    // An emptied member responds too, but knows of no member that has run.
-    const withData = lists.filter(({ members }) => members.some(hasStarted));
+    // An emptied member that waits for its cluster responds too, with an empty list.
+    const withData = lists.filter(({ members }) => members.length > 0);
     const responds = ({ id, peerUrls }: Member): boolean =>
       id !== self && withData.some(({ url }) => peerUrls.includes(url));
     for (const { members } of withData) {

@@ -1,7 +1,9 @@
 /** `--force-new-cluster` that stays in a member's settings, or is given to the wrong members. */
 
 import { describe, expect, it } from 'vitest';
+import { must } from '../../../../src/base/assert.ts';
 import type { Machine } from '../../../../src/kit/simulation/machine.ts';
+import { restore, save } from './backups.ts';
 import { checkServing } from './checks.ts';
 import { files, running } from './compared.ts';
 import { add, bootstrapTogether, recoverQuorum, remove } from './procedures.ts';
@@ -132,6 +134,17 @@ describe('beside a quorum, the setting is refused', () => {
     await expectRefused(site, a);
   });
 
+  it('if the quorum has just been restored, and has not elected a leader yet', async () => {
+    const { site, a, b, c } = await running();
+    const backup = must(await save(site, a), 'it serves');
+    await site.empty(a, b, c);
+    for (const machine of [a, b, c]) await restore(site, machine, backup);
+    site.network.change(b.number, c.number, { isCut: true }, 5000);
+    for (const machine of [b, c]) site.start(machine);
+    await site.until(1000);
+    await expectRefused(site, a);
+  });
+
   it('if the quorum is a member that was forced earlier', async () => {
     const { site, a, b, c } = await running();
     await site.stop(a, b, c);
@@ -166,6 +179,23 @@ describe('without a quorum, the setting applies', () => {
     startForced(site, a);
     await checkServing(site, [a]);
   });
+});
+
+it('two members that learn of their removal from a forced one acknowledge no more writes', async () => {
+  const { site, a } = await running();
+  const forced = site.others(must(site.leader, 'there is a leader'))[0] ?? a;
+  const [b, c] = site.others(forced) as [Machine, Machine];
+  await site.stop(forced);
+  for (const { number } of [b, c])
+    site.network.change(forced.number, number, { isCut: true }, 60_000);
+  startForced(site, forced);
+  await checkServing(site, [forced]);
+  site.network.heal();
+  await site.until(600);
+  const { size } = site.acknowledged;
+  expect([b, c].map((one) => site.accepts(one))).toEqual([true, true]);
+  await site.write(b);
+  expect(site.acknowledged.size).toBe(size);
 });
 
 describe('if all members get the setting together', () => {
