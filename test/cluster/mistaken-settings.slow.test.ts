@@ -2,7 +2,7 @@
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { findBinaries } from '../compat/binaries.ts';
+import { ETCD_3_4, ETCD_3_7 } from '../support/etcd-programs.ts';
 import { freeAddress, freeAddresses, initialClusterOf } from '../support/member-flags.ts';
 import { mustPost } from '../support/post.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
@@ -222,15 +222,31 @@ describe('with a setting that a configuration file does not read', () => {
   });
 });
 
-describe('after a restore that does not replace the WAL in --wal-dir', async () => {
+describe('after a restore that does not replace the WAL in --wal-dir', () => {
   const ourTool = (name: string) =>
     THIS_BUILD.map((word) => word.replace(/etcd\.js$/, `${name}.js`));
-  const { go } = await findBinaries();
-  const TOOLS = { our: ourTool('etcdutl'), "Go's": [`${dirname(go[0] ?? '')}/etcdutl`] };
+  const TOOLS = { our: ourTool('etcdutl'), "Go's": [`${dirname(ETCD_3_7)}/etcdutl`] };
 
   async function run(...words: string[]): Promise<void> {
     const program = new Program(words, {});
     expect(await program.ended, program.log).toMatchObject({ code: 0 });
+  }
+
+  function restore(tool: readonly string[], member: Server, backup: string, ...more: string[]) {
+    const identity = [
+      '--name=m1',
+      `--initial-advertise-peer-urls=${member.peerUrl}`,
+      ...alone(member),
+    ];
+    return run(
+      ...tool,
+      'snapshot',
+      'restore',
+      backup,
+      `--data-dir=${member.dataDir}`,
+      ...identity,
+      ...more,
+    );
   }
 
   async function restored(tool: readonly string[], flags: string[], restoreWalDir?: string) {
@@ -243,11 +259,8 @@ describe('after a restore that does not replace the WAL in --wal-dir', async () 
     for (let i = 0; i < 20; i++) await put(member, 'discarded');
     await member.stop();
     await member.wipe();
-    await run(
-      ...[...tool, 'snapshot', 'restore', backup, `--data-dir=${member.dataDir}`, '--name=m1'],
-      ...[`--initial-advertise-peer-urls=${member.peerUrl}`, ...alone(member)],
-      ...(restoreWalDir ? [`--wal-dir=${member.dataDir}-${restoreWalDir}`] : []),
-    );
+    const more = restoreWalDir ? [`--wal-dir=${member.dataDir}-${restoreWalDir}`] : [];
+    await restore(tool, member, backup, ...more);
     return { member, walDir, settings };
   }
 
@@ -260,6 +273,25 @@ describe('after a restore that does not replace the WAL in --wal-dir', async () 
     const { member, settings } = await restored(TOOLS[tool], [...flags], other);
     member.spawn(settings);
     await expectRefusal(member, /which would undo it.*restore again with the same --wal-dir/);
+  });
+
+  it("a directory from Go's etcdutl is taken over after etcd 3.4 has run on it", async () => {
+    const old = await loneMember();
+    const backup = `${old.dataDir}.db`;
+    const runOld = async () => {
+      old.spawn([], [ETCD_3_4]);
+      await old.ready();
+    };
+    await runOld();
+    await run(...ourTool('etcdctl'), `--endpoints=${old.url}`, 'snapshot', 'save', backup);
+    await old.stop();
+    await old.wipe();
+    await restore(TOOLS["Go's"], old, backup);
+    await runOld();
+    await put(old, 'later');
+    await old.stop();
+    await old.start();
+    expect(await has(old, 'later')).toBe(true);
   });
 
   it("the member starts once the restore's WAL is copied there", async () => {

@@ -3,13 +3,13 @@
  * the one from before the restore, whose entries would silently bring back the discarded writes.
  */
 
-import { bucketRange, buckets, clusterVersionRow } from '../../base/buckets.ts';
+import { bucketRange, buckets, clusterVersionRow, metaRows } from '../../base/buckets.ts';
 import type { Disk, Rows } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import { effective } from '../../config/start.ts';
 import { BOOTSTRAP_TERM } from '../../raft/recovery.ts';
 import type { RecoveredLog } from '../../wal/recover.ts';
-import { storedPosition } from '../apply/position.ts';
+import { storedNumber } from '../apply/position.ts';
 import { hasMarker } from '../data-loss/markers.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 
@@ -19,12 +19,14 @@ export async function checkRestoredWal(
   rows: Rows,
   log: Pick<RecoveredLog, 'snapshot' | 'entries'> | null,
 ): Promise<void> {
-  const { index, term } = storedPosition((key) => rows.get(key));
-  if (term !== BOOTSTRAP_TERM) return;
+  if (storedNumber((key) => rows.get(key), metaRows.term) !== BOOTSTRAP_TERM) return;
+  const index = storedNumber((key) => rows.get(key), metaRows.consistentIndex);
   if (log?.snapshot.index === index && log.entries.length === 0) return;
   // The first start writes this marker before it adds to the WAL.
   if (await hasMarker(directory, 'restored')) return;
-  if (!(await isFromBackup(rows))) return;
+  // A restore has one entry for each member. etcd 3.4 goes beyond them without updating the term.
+  const members = await rows.scan({ ...bucketRange(buckets.members), limit: index });
+  if (members.length < index || !(await isFromBackup(rows))) return;
   const { dataDir } = directory.config;
   const { walDir } = effective(directory.config);
   const found = log === null ? 'has no WAL' : 'has a WAL from before that, which would undo it';
