@@ -27,7 +27,9 @@ interface Address {
 }
 
 /** The caller's name, if these first bytes of its connection, or its socket, show it. */
-export type CallerOf = (head: string, accepted: Socket) => string | undefined;
+export type CallerOf = (head: string, accepted: Socket) => Name | Promise<Name>;
+
+type Name = string | undefined;
 
 /** Identifies a member by its advertised peer port, which each request with Raft messages names. */
 export function memberCalling(
@@ -70,6 +72,8 @@ interface Connection extends Route {
    */
   readonly initialRules: readonly Rule[];
   heldTimer: NodeJS.Timeout | null;
+  /** Requests wait while the caller is looked up, because a fault may have to block them. */
+  isLookingUp: boolean;
 }
 
 /** Its sockets do not keep the process alive. */
@@ -152,7 +156,9 @@ export class PeerProxy {
       if (/^(GET|POST) /.test(chunk.toString('latin1', 0, 'POST '.length))) head = '';
       if (connection.isReplication || head.length >= HEAD_BYTES_MAX) return;
       head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);
-      connection.from ??= callerOf(head, client);
+      if (connection.from === undefined && !connection.isLookingUp) {
+        this.#identify(connection, callerOf(head, client));
+      }
       connection.isReplication =
         head.includes('\0replication\0') ||
         head.includes(POSTGRES_TLS) ||
@@ -165,6 +171,7 @@ export class PeerProxy {
       client,
       server,
       heldTimer: null,
+      isLookingUp: false,
       initialRules: this.#rules.active.map(({ rule }) => rule),
       requests: new Flow(client, server, () => this.#shapeOf(connection, true)),
       responses: new Flow(server, client, () => this.#shapeOf(connection, false)),
@@ -180,8 +187,20 @@ export class PeerProxy {
     this.#update(connection);
   }
 
-  #shapeOf(route: Route, isRequest: boolean): Shape {
-    let isHeld = false;
+  #identify(connection: Connection, caller: ReturnType<CallerOf>): void {
+    connection.isLookingUp = typeof caller === 'object';
+    if (typeof caller !== 'object') {
+      connection.from = caller;
+      return;
+    }
+    void caller.then((name) => {
+      this.#identify(connection, name);
+      this.#update(connection);
+    });
+  }
+
+  #shapeOf(route: Connection, isRequest: boolean): Shape {
+    let isHeld = route.isLookingUp;
     let delayMs = 0;
     let bytesPerSecond = Infinity;
     for (const { rule } of this.#rules.active) {

@@ -20,9 +20,9 @@ it.for(['linux', 'darwin'] as const)('finds the caller as on %s', async (platfor
   };
   const [[first, a], [second, b]] = [await call(), await call()];
   const found = [
-    groupCalling(a, [first, second], platform),
-    groupCalling(b, [first, second], platform),
-    groupCalling(a, [second], platform),
+    await groupCalling(a, [first, second], platform),
+    await groupCalling(b, [first, second], platform),
+    await groupCalling(a, [second], platform),
   ];
   for (const socket of [a, b]) socket.destroy();
   expect(found).toEqual([first, second, undefined]);

@@ -140,15 +140,12 @@ export class ProgramHost extends Host {
   }
 
   /** A forwarded call, such as a renewal, does not name its sender. Only a fault needs to know it. */
-  #owner(head: string, socket: Socket): string | undefined {
+  #owner(head: string, socket: Socket): ReturnType<CallerOf> {
     const { hosts, network, processes } = this.#around;
     if (!head.startsWith('POST ') || network.faults.active.length === 0) return undefined;
     const names = new Map(hosts.map(({ name }) => [processes.pidOf(name), name]));
-    const group = groupCalling(
-      socket,
-      [...names.keys()].filter((pid) => pid !== undefined),
-    );
-    return group === undefined ? undefined : names.get(group);
+    const groups = [...names.keys()].filter((pid) => pid !== undefined);
+    return groupCalling(socket, groups).then((group) => (group ? names.get(group) : undefined));
   }
 
   async start(once: GivenSettings = {}): Promise<void> {
