@@ -75,6 +75,13 @@ run_lane() {
   for stage in $(selected "$1"); do run_stage "$stage"; done
 }
 
+# name_failures STAGE: prints its first failed tests, each with the line that follows.
+name_failures() {
+  sed 's/\x1b\[[0-9;]*m//g' "$LOGS/${1//[:\/]/-}.log" |
+    grep -aE -m 3 -A 1 --no-group-separator '(^| )FAIL |Unhandled (Error|Rejection)|^timeout: ' |
+    cut -c 1-220 | sed "s|^ *|$1: |"
+}
+
 summarize() {
   local stage line failed=()
   # Some CI systems keep only the end of the output.
@@ -92,6 +99,7 @@ summarize() {
   done
   report_owed
   if [ ${#failed[@]} -gt 0 ]; then
+    for stage in "${failed[@]}"; do name_failures "$stage"; done
     echo "FAILED: ${failed[*]} (logs in $LOGS)"
     return 1
   fi

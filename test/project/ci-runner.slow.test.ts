@@ -165,6 +165,14 @@ it.each([
   },
 );
 
+it('the CI runner names a failed test after the results, however long the log is', async () => {
+  const B = `printf '\\033[41m FAIL \\033[49m a.test.ts > adds\\nError: no sum\\n'; seq 100; false`;
+  const { output } = await run([], { B });
+  expect(output.split('==== results').at(-1)).toContain(
+    'b:1/2: FAIL  a.test.ts > adds\nb:1/2: Error: no sum\nFAILED: b:1/2',
+  );
+});
+
 it('the CI runner does not pass a stage that reached its time limit, even if it exited with 0', async () => {
   await run(['a', 'c']);
   const result = await run([], { B: WAIT, STAGE_SECONDS_MAX: '1' });
