@@ -3,7 +3,7 @@
 # shellcheck source=.ci/subjects.sh
 . .ci/subjects.sh
 
-PATRONI_VERSION=4.1.6
+PATRONI_VERSION=5.0.0
 PYTHON_VERSION=3.15
 CURRENT_PATRONI=$CACHE/etcd-node-patroni-$PATRONI_VERSION-python-$PYTHON_VERSION/bin
 KUBERNETES_VERSION=1.34.3
@@ -149,8 +149,8 @@ stage_dcs() {
   step test/patroni/lost-disks.sh
   step env DCS_SECTION=etcd ETCD_EXTRA=--enable-v2 test/patroni/run-all.sh
   step on_current_patroni test/patroni/cert-auth.sh
-  step own_tests long
-  step on_current_patroni suite long test/patroni/{learner,restore,membership}.long.test.ts
+  step own_tests long --exclude '**/withdrawn-rights.*'
+  step on_current_patroni suite long test/patroni/{learner,restore,membership,withdrawn-rights}.long.test.ts
 }
 
 stage_lab() {

@@ -16,7 +16,7 @@ subject_of() {
     test/compat/* | test/cli/*) SUBJECT=beside-etcd ;;
     test/kit/*) SUBJECT=kit ;;
     test/patroni/slow-disks.* | test/patroni/absent-member.* | test/patroni/learner.* | test/patroni/lost-token.*) SUBJECT=dcs ;;
-    test/patroni/restore.* | test/patroni/membership.*) SUBJECT=dcs ;;
+    test/patroni/restore.* | test/patroni/membership.* | test/patroni/withdrawn-rights.*) SUBJECT=dcs ;;
     test/patroni/check* | test/patroni/matrix* | test/patroni/settings.*) SUBJECT=lab-check ;;
     test/patroni/*) SUBJECT=lab ;;
     test/package/node-only.*) SUBJECT=project ;;

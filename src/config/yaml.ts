@@ -159,12 +159,16 @@ function scalarOf(file: TextFile, { value, source, type, range }: Yaml.Scalar.Pa
   return isNumber ? new YamlNumber(source, value) : source;
 }
 
-function lookalikeIn(text: string): string | null {
+/** Names the first space in `text` that is not an ordinary one, if there is such a space. */
+export function oddSpaceIn(text: string): string | null {
   const [space] = ODD_SPACE.exec(text) ?? [];
-  if (space !== undefined) {
-    return `no-break or invisible space (${codePoint(space)}); use an ordinary space`;
-  }
-  return CURLY_QUOTE.test(text) ? 'typographic quotation mark; use straight quotes' : null;
+  if (space === undefined) return null;
+  return `no-break or invisible space (${codePoint(space)}); use an ordinary space`;
+}
+
+function lookalikeIn(text: string): string | null {
+  const quote = CURLY_QUOTE.test(text) ? 'typographic quotation mark; use straight quotes' : null;
+  return oddSpaceIn(text) ?? quote;
 }
 
 /** The parser's messages speak of "implicit keys", and name no character that looks like another. */

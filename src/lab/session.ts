@@ -88,7 +88,9 @@ export class Session {
       );
     });
     const parts = { processes, links, timeline, probes, clients, watchdogs };
-    this.lab = { ...directory, ...programs, ...parts, sites, versions, sandbox, end };
+    const { setsSite = !Object.values(options.nodeOverrides ?? {}).some((own) => own['site']) } =
+      options;
+    this.lab = { ...directory, ...programs, ...parts, sites, setsSite, versions, sandbox, end };
     this.faults = new Faults(this.lab);
     this.folder = folder;
     this.nodes = nodes;

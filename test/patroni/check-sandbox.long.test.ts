@@ -328,13 +328,38 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     expect(failures).toMatchObject([{ isConditional: true }]);
   });
 
-  it('a failing archive_command alone fails the check, and no result has its password', async (test) => {
-    const parameters = { archive_mode: 'on', archive_command: '/bin/false -p secret-6' };
-    const both = { 'postgresql.parameters': parameters };
-    const { failures, output } = await check(test, { both }, 'switchover', 1, '--allow-commands');
-    expect(failures).toMatchObject([{ status: 'passed' }]);
-    expect(output).toMatch(/^FAIL .*it fails for archive-error$/m);
-  });
+  it.for<[string, string, number, RegExp]>([
+    ['/bin/false -p secret-6', '--sandbox=false', 1, /^FAIL .*it fails for archive-error$/m],
+    ['absent -p secret-6', '--sandbox=false', 1, /^FAIL .*it fails for archive-error$/m],
+    ['/bin/false -p secret-6', '--sandbox', 2, /may hide .* --accept archive_command without/],
+    ['absent -p secret-6', '--sandbox', 2, /^UNKNOWN .*not tested: archive-error/m],
+  ])(
+    'the archive_command %s with %s exits with %d, and no result has its password',
+    async ([archive_command, flag, code, text], test) => {
+      const parameters = { archive_mode: 'on', archive_command };
+      const both = { 'postgresql.parameters': parameters, 'bootstrap.dcs.loop_wait': 5 };
+      const { output } = await check(test, { both }, 'switchover', code, '--allow-commands', flag);
+      expect(output).toMatch(text);
+    },
+  );
+
+  it.for(['--sandbox', '--sandbox=false'])(
+    'with %s, the check sees that post_init turned fsync off, and keeps its statements out of the results',
+    async (flag, test) => {
+      const statements = [
+        "create role app password 'secret-7'",
+        'alter system set fsync = off',
+        'select pg_reload_conf()',
+      ];
+      const psql = `psql "$0" ${statements.map((one) => `-c "${one}"`).join(' ')}`;
+      const both = {
+        'bootstrap.post_init': `sh -c ${JSON.stringify(psql)}`,
+        'postgresql.parameters': { log_statement: 'all', log_line_prefix: '' },
+      };
+      const { output } = await check(test, { both }, 'node-crash', 1, '--allow-commands', flag);
+      expect(output).toMatch(/^FAIL .*it fails for power-cut$/m);
+    },
+  );
 
   it.for<[string, Change, number]>([
     ['sound files', {}, 2],
@@ -369,7 +394,14 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     async (flag, test) => {
       const parameters = { archive_mode: 'on', archive_command: 'false' };
       const both = { postgresql: { parameters, callbacks: { on_role_change: '/absent/move' } } };
-      const { output } = await check(test, { both }, 'switchover', 1, '--allow-commands', flag);
+      const { output } = await check(
+        test,
+        { both },
+        'switchover',
+        flag === '--sandbox' ? 2 : 1,
+        '--allow-commands',
+        flag,
+      );
       expect(output).toMatch(/could not start .* \/absent\/move.*\[archive-error\]/s);
     },
   );

@@ -33,7 +33,13 @@ import {
 } from '../support/lab-result.ts';
 import { withValues } from '../support/patroni-rules.ts';
 
-const lab = vi.hoisted(() => ({ nowMs: 0, session: {}, runTrial: vi.fn(), settings: {} }));
+const lab = vi.hoisted(() => ({
+  nowMs: 0,
+  session: {},
+  runTrial: vi.fn(),
+  settings: {},
+  patroni: '',
+}));
 vi.mock('node:timers/promises', async (original) => ({
   ...(await original<object>()),
   setTimeout: async (ms: number) => {
@@ -45,6 +51,10 @@ vi.mock('../../src/lab/scenario/temporary.ts', () => ({
     work(lab.session),
 }));
 vi.mock('../../src/lab/check/files/loader.ts', () => ({ loadingFaults: async () => [] }));
+vi.mock('../../src/lab/cluster/setup.ts', async (original) => ({
+  ...(await original<object>()),
+  installedPatroni: async () => lab.patroni,
+}));
 vi.mock('../../src/lab/sandbox/host.ts', async (original) => ({
   ...(await original<object>()),
   inspectHost: () => Promise.reject(new NoSandbox('it needs bwrap')),
@@ -59,7 +69,7 @@ vi.mock('../../src/lab/check/trials/trial.ts', async (original) => ({
 }));
 
 beforeEach(() => {
-  Object.assign(lab, { nowMs: 0, settings: SETTINGS });
+  Object.assign(lab, { nowMs: 0, settings: SETTINGS, patroni: '5.0.0' });
   vi.spyOn(performance, 'now').mockImplementation(() => lab.nowMs);
 });
 afterEach(() => void vi.restoreAllMocks());
@@ -285,6 +295,75 @@ describe('lab patroni check', () => {
     expect(/<testsuites [^>]*failures="0" errors="0"/.test(outcome.junit)).toBe(code === 0);
   });
 
+  const CROSS_SITE = {
+    'bootstrap.dcs.synchronous_mode': true,
+    'bootstrap.dcs.synchronous_cross_site': 'prefer_remote',
+    site: 'a',
+  };
+  it.each<[string, Settings, string[], number]>([
+    ['5.0.0', CROSS_SITE, [], 0],
+    ['4.1.6', CROSS_SITE, [], 2],
+    ['3.3.2', { 'bootstrap.dcs.synchronous_mode': 'quorum' }, [], 2],
+    ['5.0.0', { 'postgresql.parameters_primary.work_mem': '8MB' }, [], 0],
+    ['4.1.6', { 'postgresql.parameters_primary.work_mem': '8MB' }, [], 2],
+    ['5.0.0', { 'postgresql.parameters_replica.fsync': 'off' }, [], 1],
+    ['5.0.0', { 'bootstrap.dcs.novelty': 1 }, [], 0],
+    ['5.0.1', {}, [], 0],
+    ['5.0.1', { 'bootstrap.dcs.novelty': 1 }, [], 2],
+    ['5.0.1', { 'bootstrap.dcs.novelty': 1 }, ['--accept=bootstrap.dcs.novelty'], 0],
+  ])('with Patroni %s, %j and %j, exits with %d', async (patroni, values, flags, code) => {
+    lab.patroni = patroni;
+    const outcome = await checkFile(values, 'node-crash', ...flags);
+    expect(outcome.code, outcome.stdout).toBe(code);
+  });
+
+  it.each<[string, unknown]>([
+    ['bootstrap.dcs.synchronous_zone', 'far'],
+    ['bootstrap.dcs.synchronous_mode', 'majority'],
+    ['postgresql.parameters_witness', { fsync: 'off' }],
+    ['postgresql.parameters.wal_keep_size', '2GB'],
+    ['bootstrap.dcs.postgresql.slots', { feed: { database: 'postgres', plugin: 'pgoutput' } }],
+    ['tags.witness', true],
+  ])('cannot tell what a later Patroni does with %s', async (path, value) => {
+    lab.patroni = '10.2.0';
+    const logical = { 'bootstrap.dcs.postgresql.parameters.wal_level': 'logical' };
+    const { code, stdout } = await checkFile({ ...logical, [path]: value }, 'node-crash');
+    expect(code, stdout).toBe(2);
+    expect(stdout).toContain(`--accept=${path}\n`);
+    expect(stdout).not.toMatch(/Patroni (ignores|is not known|does not know|creates no)/);
+  });
+
+  it('names all missing inputs and one command line before the first lab starts', async () => {
+    const values = {
+      'postgresql.pre_promote': '/fence',
+      'postgresql.config_dir': '/etc/postgresql',
+      'postgresql.parameters': { archive_mode: 'on', archive_command: 'pgbackrest push %p' },
+      'etcd3.host': 'dcs:2379',
+      citus: { group: 1 },
+    };
+    const flags = ['--sandbox=false', '--accept=a b'];
+    const { stdout } = await checkFile(values, 'switchover', ...flags);
+    const [before = ''] = stdout.split('starting a lab');
+    expect(before).toContain(
+      'rule out exit code 0: citus, config_dir, pre_promote, archive_command.',
+    );
+    expect(before).toContain('that --only leaves out: etcd-hosts.');
+    expect(before).toMatch(
+      /check \S+given.yml --sandbox=false --only=switchover --advice=false --out=\S+ --postgresql-conf=CONF_FILE --allow-commands --members=\w+ '--accept=a b,citus,archive_command'\n/,
+    );
+    expect(stdout).toMatch(/it survived 1 of 1 failures, 1 of them on conditions; only/);
+  });
+
+  it('lists the same findings with --run=false', async () => {
+    const values = { ...ETCD, 'postgresql.pre_promote': '/fence', 'bootstrap.ttl': 99 };
+    const found = async (...flags: string[]) =>
+      /^Found by reading:\n(- .*\n)+/m.exec(
+        (await checkFile(values, 'node-crash', ...flags)).stdout,
+      )?.[0];
+    expect(await found('--run=false')).toMatch(/pre_promote.*no-sandbox.*bootstrap.ttl/s);
+    expect(await found('--run=false')).toBe(await found());
+  });
+
   it('names what would settle a result that it cannot tell', async () => {
     const { stdout } = await checkFile(ETCD, 'switchover');
     expect(stdout).toMatch(/^- Only if .*give --sandbox=false\)\. \[no-sandbox\]$/m);
@@ -358,6 +437,17 @@ describe.each([
   it('sees a primary that steps down late in a lasting failure', async () => {
     expect(await resumes('lasting', [['pg1', 'primary', 0, 1 + demotion - 4]])).toBe(false);
     expect(await resumes('lasting', [['pg1', 'primary', 0, 1 + demotion]])).toBe(true);
+  });
+
+  it('waits for a failover for as long as primary_race_backoff postpones it', async () => {
+    const within = (primary_race_backoff: number) => {
+      lab.nowMs = 1000;
+      const session = replay([['pg2', 'primary', 1]]);
+      Object.defineProperty(session, 'record', { get: () => ({ writes: [], clients: {} }) });
+      const settings = { ...SETTINGS, ...timing, primary_race_backoff };
+      return watch(session, { course: 'failover' }, 'pg1', settings).then(() => lab.nowMs);
+    };
+    expect((await within(120)) - (await within(0))).toBe(120_000);
   });
 
   it('waits for writes for one more cycle and 15 s', async () => {

@@ -69,7 +69,13 @@ export function resultOf(record: LabRecord, final: Final | Unknown, expect: stri
 }
 
 export const SETTINGS: Effective = {
-  ...{ ttl: 30, loop_wait: 10, retry_timeout: 10, maximum_lag_on_failover: 1_048_576 },
+  ...{
+    ttl: 30,
+    loop_wait: 10,
+    primary_race_backoff: 0,
+    retry_timeout: 10,
+    maximum_lag_on_failover: 1_048_576,
+  },
   ...{ synchronous_mode: false, synchronous_mode_strict: false, failsafe_mode: false },
   ...{ use_pg_rewind: true, watchdog: 'off', fsync: 'on', full_page_writes: 'on' },
   ...{ synchronous_commit: 'on', synchronous_standby_names: '', wal_keep_size: '128' },

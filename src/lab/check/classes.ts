@@ -9,14 +9,26 @@ import type { Caveat } from '../scenario/result.ts';
 const FAULT = { status: 'failed' } as const;
 /** No lab can verify this, or it harms no failover. The report says so, and the check exits with 0. */
 const NOTED = { status: 'conditional' } as const;
-/** The lab ran something else, or lacks an input. The check exits with 2, and names the `cure`. */
-const untested = (cure: string) => ({ status: 'unknown', cure }) as const;
+/**
+ * The lab ran something else, or lacks an input. The check exits with 2, and names the `cure`.
+ * `words` are the arguments that supply the input. Without any, `--accept` settles the finding.
+ */
+const untested = (cure: string, ...words: string[]) =>
+  ({ status: 'unknown', cure, words }) as const;
 
+const POSTGRES = '--postgres-bin=YOUR_BIN_DIR';
 const NEEDS_SANDBOX = untested('run the check in the sandbox');
-const NEEDS_NODES = untested('give a file for each node, and --hosts for host names');
-const NEEDS_ENV = untested('give the variables with --env');
-const NEEDS_LIVE = untested('add the output of "patronictl show-config" as a file');
-const NEEDS_CONF = untested('give that file with --postgresql-conf');
+const NEEDS_NODES = untested(
+  'give a file for each node, and --hosts for host names',
+  'OTHER_NODE_FILES',
+  '--hosts=HOSTS_FILE',
+);
+const NEEDS_ENV = untested('give the variables with --env', '--env=ENV_FILES');
+const NEEDS_LIVE = untested(
+  'add the output of "patronictl show-config" as a file',
+  'SHOW_CONFIG_FILE',
+);
+const NEEDS_CONF = untested('give that file with --postgresql-conf', '--postgresql-conf=CONF_FILE');
 const BY_HAND = untested('the lab cannot run that, so verify it yourself and use --accept');
 
 export const CLASSES = {
@@ -37,6 +49,7 @@ export const CLASSES = {
   'slot-place': FAULT,
   'synchronous-commit': FAULT,
   'power-cut': FAULT,
+  'cross-site': FAULT,
   'watchdog-timeout': FAULT,
   'watchdog-race': FAULT,
   'etcd-on-nodes': FAULT,
@@ -47,7 +60,8 @@ export const CLASSES = {
   'ignored-setting': FAULT,
   unloadable: FAULT,
 
-  'no-sandbox': untested('remove the cause above, or give --sandbox=false'),
+  'no-sandbox': untested('remove the cause above, or give --sandbox=false', '--sandbox=false'),
+  'rewind-options': NEEDS_SANDBOX,
   socket: NEEDS_SANDBOX,
   'pg_hba-local': NEEDS_SANDBOX,
   'password-differs': NEEDS_SANDBOX,
@@ -55,26 +69,40 @@ export const CLASSES = {
   'pg_hba-unclear': NEEDS_NODES,
   'restapi-unclear': NEEDS_NODES,
   replicatefrom: NEEDS_NODES,
-  'pg_hba-unknown': untested('give it with --pg-hba'),
-  placeholder: untested('check the expanded file, or set the variables with --env'),
+  'pg_hba-unknown': untested('give it with --pg-hba', '--pg-hba=PG_HBA_FILE'),
+  placeholder: untested(
+    'check the expanded file, or set the variables with --env',
+    '--env=ENV_FILES',
+  ),
   'no-address': NEEDS_ENV,
   'no-user': NEEDS_ENV,
   'no-password': NEEDS_ENV,
+  'no-site': NEEDS_ENV,
   dynamic: NEEDS_LIVE,
   'no-bootstrap': NEEDS_LIVE,
   config_dir: NEEDS_CONF,
   'included-file': NEEDS_CONF,
   ssl: NEEDS_CONF,
   checksums: untested('add bootstrap.initdb, with the options of your database'),
-  command: untested('run it with --allow-commands'),
+  command: untested('run it with --allow-commands', '--allow-commands'),
+  'backup-tool': untested(
+    'verify it yourself and use --accept: --allow-commands runs it, but the sandbox has no backup repository',
+  ),
+  'archive-untested': untested(
+    'let it read more with --share, or verify it yourself and give --accept archive_command without --allow-commands',
+  ),
+  'unknown-setting': untested('see what its release notes say about that, and use --accept'),
   'confined-error': BY_HAND,
-  'etcd-hosts': untested('list all members in the files, or in PATRONI_ETCD3_HOSTS for --env'),
-  'one-etcd': untested('give their addresses with --hosts'),
-  'etcd-v2': untested('give your etcd with --etcd'),
-  'etcd-version': untested('give your programs with --etcd or --patroni'),
-  'patroni-version': untested('give your Patroni with --patroni'),
-  'postgres-version': untested('give your PostgreSQL with --postgres-bin'),
-  machine: untested('install them here, or give your PostgreSQL with --postgres-bin'),
+  'etcd-hosts': untested(
+    'if it has more members, list them in the files or in PATRONI_ETCD3_HOSTS for --env; if not, give a file for each node, and their number with --members',
+    '--members=NUMBER_OF_ETCD_MEMBERS',
+  ),
+  'one-etcd': untested('give their addresses with --hosts', '--hosts=HOSTS_FILE'),
+  'etcd-v2': untested('give your etcd with --etcd', '--etcd=YOUR_ETCD'),
+  'etcd-version': untested('give your programs with --etcd or --patroni', '--etcd=YOUR_ETCD'),
+  'patroni-version': untested('give your Patroni with --patroni', '--patroni=YOUR_PATRONI'),
+  'postgres-version': untested('give your PostgreSQL with --postgres-bin', POSTGRES),
+  machine: untested('install them here, or give your PostgreSQL with --postgres-bin', POSTGRES),
   timing: untested('add loop_wait to --max-downtime'),
   'no-wal': untested('--wal 0 leaves that out'),
   'kept-wal': untested('--wal 0 leaves that out'),

@@ -1,14 +1,18 @@
 /** Turns a user's cluster and the flags of `check` into jobs for the labs. */
 
 import { valueAt } from '../config/directory.ts';
-import { isOn } from '../config/features.ts';
+import { isNewerThanKnown, isOn, tooNewIn } from '../config/features.ts';
 import { namesOf } from '../config/options.ts';
 import type { Host } from '../sandbox/host.ts';
 import type { Options } from '../scenario/scenario.ts';
 import { onlyIf, type Reading } from './classes.ts';
+import { etcdHostsOf } from './files/access.ts';
+import { ownHostsOf } from './files/addresses.ts';
 import { type ClusterFiles, hbaOf, type NodeFile, parameterOf } from './files/cluster-files.ts';
 import { EVERYTHING, readingsOf } from './files/reading.ts';
+import { siteReadings, takesSites } from './files/site-rules.ts';
 import { watchdogFaults } from './files/watchdog.ts';
+import { listsAllMembers } from './sandboxed/etcd-layout.ts';
 import { layoutOf } from './sandboxed/machines.ts';
 import { type Failure, failuresOf } from './trials/failures.ts';
 import type { Demands } from './trials/findings.ts';
@@ -27,6 +31,10 @@ export interface Subject
   readonly options: Options;
   /** The machine that hosts the sandbox. Absent if no sandbox is used. */
   readonly host?: Host;
+  /** Whether the files are read as for a sandbox, although it has no host. */
+  readonly assumesSandbox?: boolean;
+  /** The version of Patroni. It can be unknown if the files are only read. */
+  readonly patroni?: string | undefined;
   /** Whether there is no sandbox, although the user has not turned it off. */
   readonly lacksSandbox?: boolean;
   /** Whether the last node is added by the recommended change. */
@@ -35,19 +43,44 @@ export interface Subject
 
 /**
  * Returns the options and the sandbox plan, if any, of the lab that tests the user's cluster. Also
- * returns `readings`, the static findings on the settings that this lab cannot run.
+ * returns `readings`, the static findings on the settings that this lab cannot run, and the
+ * `suspected` faults in those that it does run.
  */
-export function planned({ cluster, options: given, host, addsNode, lacksSandbox }: Subject) {
-  const blueprint = host && { host, layout: layoutOf(cluster, given, addsNode, host) };
-  const options: Options = blueprint
-    ? { ...given, members: blueprint.layout.etcd.members.length }
+export function planned(subject: Subject) {
+  const { cluster, host, addsNode, lacksSandbox, patroni } = subject;
+  const { setsSite: isAdvised = false, sites } = subject.options;
+  const setsSite = isAdvised || (sites !== undefined && takesSites(cluster));
+  const given = { ...subject.options, setsSite };
+  const layout = host || subject.assumesSandbox ? layoutOf(cluster, given, addsNode, host) : null;
+  const blueprint = host && layout ? { host, layout } : undefined;
+  const options: Options = layout
+    ? { ...given, members: layout.etcd.members.length }
     : { members: given.sites ? 3 : 1, ...given, ...cluster.optionsFor(given.nodes ?? 3) };
   const readings = [
-    ...(blueprint?.layout.readings ?? readingsOf(cluster, given.allowCommands)),
+    ...(layout?.readings ?? readingsOnLoopback(subject)),
     ...(lacksSandbox ? withoutSandbox(cluster) : []),
-    ...watchdogFaults(cluster, blueprint !== undefined && Number(options.members) >= 3),
-  ];
-  return { options, blueprint, readings };
+    ...watchdogFaults(cluster, layout !== null && Number(options.members) >= 3),
+    ...siteReadings(cluster, given, isAdvised),
+    ...(patroni === undefined ? [] : tooNewFor(patroni, cluster)),
+    // A later Patroni may look for slots in other places.
+  ].filter(({ rule }) => rule !== 'slot-place' || !isNewerThanKnown(patroni));
+  return { options, blueprint, readings, suspected: layout?.suspected ?? [] };
+}
+
+function readingsOnLoopback({ cluster, options }: Subject): Reading[] {
+  const own = cluster.nodes.flatMap(ownHostsOf);
+  const isApart = etcdHostsOf(cluster.merged).every(({ name }) => !own.includes(name));
+  const outlivesNodes = isApart && listsAllMembers(cluster, options);
+  return readingsOf(cluster, options.allowCommands).filter(
+    ({ rule }) => rule !== 'etcd-hosts' || !outlivesNodes,
+  );
+}
+
+function tooNewFor(version: string, { nodes }: ClusterFiles): Reading[] {
+  const ignored = new Map(nodes.flatMap(({ settings }) => [...tooNewIn(settings, version)]));
+  return [...ignored].map(([path, why]) =>
+    onlyIf('patroni-version', EVERYTHING, `your Patroni also ignores ${path}: ${why}`),
+  );
 }
 
 /** The addresses, logins and DCS, which only the sandbox runs. */
@@ -98,7 +131,8 @@ export function jobsFor(
   // With restore_command, an archive would supply missing WAL. The lab has no archive, so it writes
   // no extra WAL, and the result is unknown instead of failed.
   const lacksArchive =
-    !given.allowCommands && cluster.nodes.every((file) => parameterOf(file, 'restore_command'));
+    !given.allowCommands &&
+    cluster.nodes.every((file) => parameterOf(file, 'restore_command', 'replica'));
   const common: Demands = {
     ...limits,
     ...(lacksArchive && { walBytes: 0 }),

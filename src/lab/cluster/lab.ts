@@ -72,6 +72,8 @@ export interface Lab extends Directory, Programs {
   readonly clients: Clients;
   readonly watchdogs: Watchdogs;
   readonly sites: Sites;
+  /** Whether Patroni gets the name of its node's site. */
+  readonly setsSite: boolean;
   /** The programs' versions. `etcd` also names the implementation that the members run. */
   readonly versions: { readonly patroni: string; readonly postgres: string; readonly etcd: string };
   /** Aborted to stop the lab, with a `CommandError` if it has failed. */

@@ -49,3 +49,26 @@ it.each([
   expect(withoutArguments(line)).toContain(rest);
   expect(withoutArguments(line)).not.toContain('Secret');
 });
+
+it("the kept logs lack all that PostgreSQL's sessions log, but for the cause of their end", async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'logs-'));
+  const ofSession = (text: string) => `2026-01-02 03:04:05.678 UTC [7] (session) ${text}`;
+  const kept = [
+    ofSession('FATAL:  no pg_hba.conf entry for host "10.0.0.2"'),
+    '2026-01-02 03:04:05.678 UTC [6] LOG:  a message of the server',
+    '\tand its second line',
+    '2026-01-02 03:04:05,678 INFO: no action. I am (pg1), the leader with the lock',
+  ];
+  const lines = [
+    ofSession('LOG:  statement: CREATE ROLE app'),
+    "\tLOGIN PASSWORD 'Secret-1'",
+    ofSession('ERROR:  syntax error at or near "Secret-2"'),
+    ofSession("LOG:  statement: select '] (session) FATAL:  Secret-3'"),
+    kept[0],
+    ofSession("STATEMENT:  ALTER ROLE app PASSWORD 'Secret-4'"),
+    ...kept.slice(1),
+  ];
+  writeFileSync(join(dir, 'pg1.log'), lines.join('\n'));
+  await keepLogs(dir, join(dir, 'kept.'));
+  expect(readFileSync(join(dir, 'kept.pg1.log'), 'utf8').split('\n')).toEqual(kept);
+});

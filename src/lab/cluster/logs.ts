@@ -5,6 +5,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { withoutSecrets } from '../config/commands.ts';
 import { type Directory, logsOf } from '../config/directory.ts';
+import { SESSION_MARK } from '../config/files.ts';
 import { decisionIn, withoutArguments } from '../observe/timeline.ts';
 
 const TAIL_BYTES = 64 * 1024;
@@ -36,7 +37,24 @@ function linesOf(path: string, from: number, bytesMax: number): string[] {
   return buffer.toString('utf8', 0, length).trimEnd().split('\n');
 }
 
-const tail = (path: string): string[] => linesOf(path, 0, TAIL_BYTES).slice(-LOG_LINES_SEARCHED);
+/**
+ * Safety: removes the messages of PostgreSQL's sessions, since a statement or an error can hold a
+ * password. Only the first line of a fatal error stays, which says why a login was refused.
+ */
+function withoutSessions(lines: readonly string[]): string[] {
+  // A part of a log can begin in the middle of a message.
+  let isInSession = true;
+  return lines.filter((line) => {
+    // PostgreSQL begins each further line of a message with a tab.
+    if (line.startsWith('\t')) return !isInSession;
+    const at = line.indexOf(`] ${SESSION_MARK} `);
+    isInSession = at >= 0;
+    return !isInSession || /^\] \S+ (FATAL|PANIC): /.test(line.slice(at));
+  });
+}
+
+const tail = (path: string): string[] =>
+  withoutSessions(linesOf(path, 0, TAIL_BYTES)).slice(-LOG_LINES_SEARCHED);
 
 /** Returns a function that reads the node's log from offset `from`, by default its current end. */
 export function followLog(lab: Directory, node: string, from?: number): () => string[] {
@@ -101,7 +119,7 @@ export function lastMessageOf(lab: Directory, node: string): string {
 export async function keepLogs(folder: string, prefix: string): Promise<void> {
   for (const file of existsSync(folder) ? await readdir(folder) : []) {
     if (!file.endsWith('.log')) continue;
-    const lines = (await readFile(join(folder, file), 'utf8')).split('\n');
+    const lines = withoutSessions((await readFile(join(folder, file), 'utf8')).split('\n'));
     await writeFile(
       prefix + file,
       lines.map((line) => withoutSecrets(withoutArguments(line))).join('\n'),

@@ -15,8 +15,12 @@ import {
   nodeNamed,
   valueAt,
 } from '../config/directory.ts';
-import { isOn, synchronousModeOf } from '../config/features.ts';
+import { isOn, synchronousModeOf, tooNewIn } from '../config/features.ts';
 import { YAML } from '../config/patroni-yaml.ts';
+import { PROTECTED } from '../config/roles.ts';
+import { keysOf } from '../config/settings-table.ts';
+import { crossSiteOf, suitabilityOf } from '../config/sites.ts';
+import { nested } from '../config/user-config.ts';
 import { type FaultSpan, seconds } from '../observe/record.ts';
 import { getJson } from './http.ts';
 import {
@@ -45,6 +49,7 @@ export const ROLE_NAMES = ['leader', 'replica', 'sync'];
 interface Member {
   readonly name: string;
   readonly role: string;
+  readonly site?: string;
   readonly tags?: {
     readonly nofailover?: boolean;
     readonly nosync?: boolean;
@@ -214,31 +219,35 @@ const secondsSince = (ms: number): string => seconds(performance.now() - ms);
 /** Changes the dynamic configuration, and returns when every active node has applied it. */
 export async function setConfig(lab: Lab, print: Print, key: string, text: string): Promise<void> {
   const value: unknown = yaml().parse(text, YAML);
-  // A PostgreSQL parameter's name can contain dots, so it cannot be looked up as a dotted path.
-  const [, parameter] = /^postgresql\.parameters\.(.+)/.exec(key) ?? [];
+  const keys = keysOf(key);
   const isApplied = (node: string): boolean => {
-    const config = appliedConfigOf(lab, node);
-    const applied = parameter
-      ? Object(valueAt(config, 'postgresql.parameters'))[parameter]
-      : valueAt(config, key);
+    const config: unknown = appliedConfigOf(lab, node);
+    const applied = keys.reduce((section, one) => Object(section)[one], config);
     return isDeepStrictEqual(applied ?? null, value);
   };
   if (activeNodes(lab).length === 0) throw labError('no Patroni is running');
-  if (parameter !== undefined) await checkParameter(lab, parameter.toLowerCase());
+  const [tooNew] = tooNewIn(nested(['bootstrap', 'dcs', ...keys], value), lab.versions.patroni);
+  if (tooNew !== undefined) throw labError(`setting ${key} would have no effect: ${tooNew[1]}`);
+  const [, section, parameter] = /^(postgresql\.parameters\w*)\.(.+)/.exec(key) ?? [];
+  if (section && parameter) await checkParameter(lab, section, parameter.toLowerCase());
   await patronictl(lab, print, 'edit-config', '--force', '--quiet', '--set', `${key}=${text}`);
   await until(lab, print, `${key} to take effect`, () => {
     const behind = activeNodes(lab).find((node) => !isApplied(node));
     return behind === undefined ? null : `not on ${behind}, ${lastMessageOf(lab, behind)}`;
   });
-  await untilModesApply(lab, print, [key]);
+  await untilModesApply(lab, print, [key.replace('synchronous_cross_site', 'synchronous_mode')]);
 }
 
 /** Refuses a parameter that Patroni would accept without any effect on PostgreSQL. */
-async function checkParameter(lab: Lab, name: string): Promise<void> {
+async function checkParameter(lab: Lab, section: string, name: string): Promise<void> {
   const refuse = (why: string) => labError(`setting ${name} would have no effect: ${why}`);
+  const isOfRole = section !== 'postgresql.parameters';
+  if (isOfRole && PROTECTED.test(name)) throw refuse('it cannot differ between roles');
   for (const node of lab.nodes) {
-    const own = Object.keys(Object(valueAt(configOf(lab, node), 'postgresql.parameters')));
-    if (own.some((key) => key.toLowerCase() === name)) throw refuse(`${node}.yml overrides it`);
+    const own = Object.keys(Object(valueAt(configOf(lab, node), section)));
+    // A node's own section for a role hides the whole dynamic one.
+    const isHidden = own.some((key) => isOfRole || key.toLowerCase() === name);
+    if (isHidden) throw refuse(`${node}.yml overrides it`);
   }
   const text = `select context from pg_settings where lower(name) = '${name}'`;
   const [row] = await lab.probes.query<{ context: string }>(leaderOf(lab), text);
@@ -269,20 +278,37 @@ export async function untilModesApply(
   if (isWanted('synchronous_mode') && mode !== false && !isOn(config['pause'])) {
     await untilNodes(lab, print, 'a synchronous standby', async () => {
       const leader = leaderOf(lab);
-      const members = await membersOf(lab, leader);
-      const isFit = ({ name, tags }: Member): boolean =>
-        name !== leader &&
-        nodes.includes(name) &&
-        !tags?.nosync &&
-        !tags?.replicatefrom &&
-        !tags?.nofailover;
-      const fit = members.filter(isFit);
-      const streaming = fit.filter(({ name }) => lab.probes.roleOf(name) === 'replica').length;
-      const count = mode === 'quorum' ? streaming : Number(config['synchronous_node_count'] ?? 1);
-      const wanted = Math.max(Math.min(count, streaming), Math.min(fit.length, 1));
-      return members.filter(isSync).length >= wanted ? null : lastMessageOf(lab, leader);
+      const { synchronous, allowed, preferred } = await standbysOf(lab, leader);
+      const streaming = (names: readonly string[]): number =>
+        names.filter((name) => lab.probes.roleOf(name) === 'replica').length;
+      const given = Number(config['synchronous_node_count'] ?? 1);
+      const count = mode === 'quorum' ? Math.max(streaming(preferred), given) : given;
+      const wanted = Math.max(Math.min(count, streaming(allowed)), Math.min(allowed.length, 1));
+      // Patroni replaces a synchronous standby once one in a better site streams.
+      const isFinal =
+        preferred.length === allowed.length ||
+        streaming(preferred) === 0 ||
+        preferred.some((name) => synchronous.includes(name));
+      return synchronous.length >= wanted && isFinal ? null : lastMessageOf(lab, leader);
     });
   }
+}
+
+/** Returns the synchronous standbys, those that Patroni may choose, and those that it prefers. */
+export async function standbysOf(lab: Lab, leader: string) {
+  const members = await membersOf(lab, leader);
+  const mode = crossSiteOf(dynamicConfigOf(lab)['synchronous_cross_site']);
+  const own = members.find(({ name }) => name === leader)?.site;
+  const fit = members
+    .filter(({ name }) => name !== leader && lab.processes.isActive(name))
+    .filter(({ tags }) => !tags?.nosync && !tags?.replicatefrom && !tags?.nofailover);
+  const rated = (wanted: RegExp): string[] =>
+    fit.filter(({ site }) => wanted.test(suitabilityOf(mode, own, site))).map(({ name }) => name);
+  return {
+    synchronous: members.filter(isSync).map(({ name }) => name),
+    allowed: rated(/allowed|preferred/),
+    preferred: rated(/preferred/),
+  };
 }
 
 /** Sets `failsafe_mode` or `synchronous_mode`, unless it has that state already. */
@@ -304,5 +330,7 @@ export function timingOf(lab: Lab): { ttlMs: number; loopMs: number } {
 /** Returns the time needed for the leader key to expire and a replica to be promoted. */
 export function failoverMsOf(lab: Lab): number {
   const { ttlMs, loopMs } = timingOf(lab);
-  return ttlMs + 2 * loopMs;
+  // Replicas postpone their race for this long while the old primary still sends them WAL.
+  const backoffMs = 1000 * (Number(dynamicConfigOf(lab)['primary_race_backoff']) || 0);
+  return ttlMs + 2 * loopMs + backoffMs;
 }

@@ -8,6 +8,7 @@ import which from 'which';
 import { isProgramMissing } from '../../platform/missing-program.ts';
 import { signalAll } from '../../platform/processes.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
+import { siteOf } from '../config/sites.ts';
 import { type Lab, quiet, until } from './lab.ts';
 import { asUser } from './user.ts';
 
@@ -39,7 +40,9 @@ export async function startProgram(lab: Lab, name: string): Promise<void> {
     const confined = lab.sandbox?.commandOn(name, [lab.patroni, lab.sandbox.configFile], true);
     if (confined !== undefined) return lab.processes.start(name, confined, asUser(null), true);
     const command = [lab.patroni, fileOf(lab, name)] as const;
-    return lab.processes.start(name, command, asUser(lab.user, lab.links.envOf(name)));
+    const site = lab.setsSite && siteOf(lab.sites, name);
+    const env = { ...lab.links.envOf(name), ...(site && { PATRONI_SITE: site }) };
+    return lab.processes.start(name, command, asUser(lab.user, env));
   }
   const file = lab.links.memberFile(name);
   return lab.processes.start(name, [...lab.etcd, '--config-file', file], asUser(null));

@@ -160,6 +160,10 @@ export async function versionsOf(options: Options, programs: Programs): Promise<
   return { patroni, postgres, etcd };
 }
 
+/** Needs no PostgreSQL, unlike `versionsOf`. */
+export const installedPatroni = ({ patroni = 'patroni' }: Options): Promise<string> =>
+  versionOf('Patroni', patroni.includes('/') ? resolve(patroni) : patroni, postgresUser());
+
 async function versionOf(what: string, program: string, user: User | null): Promise<string> {
   const options = { cwd: '/', ...asUser(user) };
   const { stdout } = await run(program, ['--version'], options).catch((error) => {

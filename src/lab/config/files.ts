@@ -6,6 +6,10 @@ import { programName } from '../../base/program-name.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { makeAuthority, type PemPair } from '../../tls/issue.ts';
 
+/** PostgreSQL prints what follows `%q` only in the messages of a client's session. */
+export const SESSION_MARK = '(session)';
+export const LOG_LINE_PREFIX = `%m [%p] %q${SESSION_MARK} `;
+
 const SCOPE = 'lab';
 /** The leader key's TTL in seconds. It is the shortest that Patroni allows. */
 const TTL = 20;
@@ -210,6 +214,8 @@ postgresql:
     unix_socket_directories: ''
     # The lab reads PostgreSQL's log in English.
     lc_messages: C
+    # The lab keeps the messages of sessions out of its results, since they can quote passwords.
+    log_line_prefix: '${LOG_LINE_PREFIX}'
 
 # In production, a watchdog resets a primary whose Patroni hangs. The lab never opens a real one.
 # It emulates one for "driver: testing" with a device inside its directory.

@@ -23,15 +23,20 @@ interface Misfit {
 }
 
 const TOOL_MS_MAX = 60_000;
-/** The bytes per unit of shared_buffers. A value without a unit counts 8 kB pages. */
+const PAGE_BYTES = 8192;
 const UNITS: Readonly<Record<string, number>> = {
-  '': 8192,
   B: 1,
   kB: 2 ** 10,
   MB: 2 ** 20,
   GB: 2 ** 30,
   TB: 2 ** 40,
 };
+
+/** Parses a size of PostgreSQL, or returns NaN. A number without a unit counts `unitBytes`. */
+export function bytesOf(value: unknown, unitBytes: number): number {
+  const [, count, unit] = /^([\d.]+) *(\w*)$/.exec(String(value).trim()) ?? [];
+  return Number(count) * (unit ? Number(UNITS[unit]) : unitBytes);
+}
 
 function outputOf(program: string, flag: string): Promise<string | null> {
   return new Promise((resolve) => {
@@ -66,9 +71,7 @@ export function misfitOf(machine: Machine, name: string, value: unknown): Misfit
   if (/^huge_pages$/i.test(name) && /^(on|true)$/i.test(text)) {
     return { reason: 'this machine may have no huge pages' };
   }
-  const [, count, unit = ''] = /^([\d.]+) *(\w*)$/.exec(text.trim()) ?? [];
-  const bytes = Number(count) * (UNITS[unit] ?? 0);
-  if (/^(shared|wal)_buffers$/i.test(name) && bytes > machine.buffersBytesMax) {
+  if (/^(shared|wal)_buffers$/i.test(name) && bytesOf(text, PAGE_BYTES) > machine.buffersBytesMax) {
     return { reason: "it would take too much of this machine's memory" };
   }
   return undefined;

@@ -38,6 +38,8 @@ export interface LabOptions {
   readonly postgresBin?: string;
   /** The number of sites (data centres), or a layout such as `dc1=pg1,etcd1/dc2=pg2,etcd2`. */
   readonly sites?: string;
+  /** Whether `sites` gives each node Patroni's `site`. It does unless `nodeOverrides` has one. */
+  readonly setsSite?: boolean;
   readonly haproxy?: boolean;
   /** The largest `shared_buffers` that the lab keeps. The default is a quarter of the memory. */
   readonly buffersBytesMax?: number;

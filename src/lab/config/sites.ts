@@ -49,5 +49,23 @@ export function parseSites(text: string | undefined, { nodes, members }: Names):
 export const formatSites = (sites: Sites): string =>
   [...sites].map(([site, names]) => `${site}=${names.join()}`).join('/');
 
+export const siteOf = (sites: Sites, name: string): string | undefined =>
+  sites.keys().find((site) => sites.get(site)?.includes(name));
+
+export const CROSS_SITE = /^(any|balanced|(local|remote)_only|prefer_(local|remote))$/i;
+
+/** Parses synchronous_cross_site. Patroni takes an unknown value for `any`. */
+export const crossSiteOf = (value: unknown): string =>
+  CROSS_SITE.test(String(value)) ? String(value).toLowerCase() : 'any';
+
+/** How synchronous_cross_site rates a standby, given its own `site` and that of the primary. */
+export function suitabilityOf(mode: string, ofPrimary: unknown, ofStandby: unknown) {
+  if (mode === 'any' || !ofPrimary) return 'preferred';
+  if (!ofStandby) return mode === 'balanced' ? 'allowed' : 'excluded';
+  const isLocal = String(ofStandby) === String(ofPrimary);
+  if (isLocal === mode.includes('local')) return 'preferred';
+  return mode.endsWith('_only') ? 'excluded' : 'allowed';
+}
+
 export const isQuorum = (names: readonly string[], members: readonly string[]): boolean =>
   members.filter((member) => names.includes(member)).length > members.length / 2;

@@ -6,7 +6,7 @@
 import { join } from 'node:path';
 import { ValueError } from '../../base/value-error.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
-import { yaml } from '../../config/yaml.ts';
+import { oddSpaceIn, yaml } from '../../config/yaml.ts';
 import { type ConfigChange, shownKey, unnamedDifferences } from './differences.ts';
 import { labError, parseYaml, valueAt } from './directory.ts';
 import { watchdogModeOf } from './features.ts';
@@ -256,7 +256,24 @@ export function readConfig(path: string): Settings {
   );
 }
 
+/** Names the first no-break space outside comments and quotes, where it would change a meaning. */
+export function findOddSpace(text: string): string | undefined {
+  for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
+    const cause = oddSpaceIn(line.replace(/"[^"]*"|'[^']*'|(^|[ \t])#.*/g, ''));
+    if (cause !== null) return `line ${i + 1} has a ${cause}, or quotes if it is part of a value`;
+  }
+  return undefined;
+}
+
+/** Reads a file of Patroni or PostgreSQL, or one with variables or host names. */
 export function readText(path: string): string {
+  const text = decodedFile(path);
+  const cause = findOddSpace(text);
+  if (cause !== undefined) throw labError(`cannot read ${path}: ${cause}`);
+  return text;
+}
+
+function decodedFile(path: string): string {
   try {
     return readTextFile(path, MIB).text;
   } catch (error) {

@@ -6,10 +6,10 @@ import { dynamicConfigOf, leaderOf } from '../cluster/nodes.ts';
 import type { ConfigChange } from '../config/differences.ts';
 import { configOf, mappingAt, valueAt } from '../config/directory.ts';
 import {
-  INTRODUCED,
+  isNewerThanKnown,
   isOn,
-  QUORUM_INTRODUCED,
   synchronousModeOf,
+  tooNewIn,
   watchdogModeOf,
 } from '../config/features.ts';
 
@@ -43,6 +43,7 @@ export async function readEffective(lab: Lab) {
     ttl: Number(dynamic.ttl ?? 30),
     loop_wait: Number(dynamic.loop_wait ?? 10),
     retry_timeout: Number(dynamic['retry_timeout'] ?? 10),
+    primary_race_backoff: Number(dynamic['primary_race_backoff']) || 0,
     synchronous_mode: mode,
     failsafe_mode: isOn(dynamic['failsafe_mode']),
     synchronous_mode_strict: mode !== false && isOn(dynamic['synchronous_mode_strict']),
@@ -89,7 +90,7 @@ export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
   return [...new Map(found)].map(([path, reason]) => ({ path, kind: 'ignored', reason }));
 }
 
-const TAGS =
+export const KNOWN_TAGS =
   /^((clone|replicate)from|no(failover|loadbalance|sync|stream)|(failover|sync)_priority)$/;
 
 export function* ignoredByPatroni(
@@ -99,14 +100,7 @@ export function* ignoredByPatroni(
   nodes: number,
 ): Generator<Ignored> {
   const dcs = mappingAt(file, 'bootstrap.dcs');
-  const needs = (since: string): string => `needs Patroni ${since}, and this is ${version}`;
-  for (const [path, since] of Object.entries(INTRODUCED)) {
-    const isSet = (valueAt(file, path) ?? false) !== false;
-    if (isSet && isOlder(version, since)) yield [path, `it ${needs(since)}`];
-  }
-  if (isOn(dcs['synchronous_mode']) && effective.synchronous_mode === false) {
-    yield ['bootstrap.dcs.synchronous_mode', `quorum ${needs(QUORUM_INTRODUCED)}`];
-  }
+  yield* tooNewIn(file, version);
   if (isOn(dcs['synchronous_mode_strict']) && !effective.synchronous_mode_strict) {
     yield ['bootstrap.dcs.synchronous_mode_strict', 'synchronous_mode is off'];
   }
@@ -117,11 +111,12 @@ export function* ignoredByPatroni(
     if (Number(dcs[key] ?? effective[key]) === effective[key]) continue;
     yield [`bootstrap.dcs.${key}`, `Patroni uses ${effective[key]}`];
   }
+  if (isNewerThanKnown(version)) return;
   if (valueAt(file, 'postgresql.use_slots') !== undefined) {
     yield ['postgresql.use_slots', 'Patroni reads it only from the dynamic configuration'];
   }
   for (const tag of Object.keys(mappingAt(file, 'tags'))) {
-    if (!TAGS.test(tag)) yield [`tags.${tag}`, 'Patroni only displays this tag'];
+    if (!KNOWN_TAGS.test(tag)) yield [`tags.${tag}`, 'Patroni only displays this tag'];
   }
 }
 

@@ -9,6 +9,7 @@ import { mappingAt, valueAt } from '../config/directory.ts';
 import { isOn } from '../config/features.ts';
 import type { Settings } from '../config/options.ts';
 import { YAML } from '../config/patroni-yaml.ts';
+import { PARAMETER_SECTIONS, ROLES, roleSectionOf } from '../config/roles.ts';
 import { isMapping } from '../config/user-config.ts';
 import { type Disk, HOME, LAB_DIR } from './disk.ts';
 import { type Host, isWithin } from './host.ts';
@@ -95,12 +96,15 @@ function writeDirectories({ node, settings }: NodeMachine, disk: Disk): void {
     typeof path === 'string' && path !== '' && !isWithin(resolve(HOME, path), dataDir);
   const { pgpass, basebackup } = effective(settings, 'postgresql');
   const options = [basebackup, valueAt(settings, 'bootstrap.initdb')].flat().filter(isMapping);
-  const parameters = effective(settings, 'postgresql.parameters');
-  const created = [pgpass, parameters['external_pid_file'], ...options.map((one) => one['waldir'])];
+  const parameters = PARAMETER_SECTIONS.flatMap((one) => Object.entries(mappingAt(settings, one)));
+  const pidFiles = parameters.flatMap(([name, value]) =>
+    name === 'external_pid_file' ? value : [],
+  );
+  const created = [pgpass, ...pidFiles, ...options.map((one) => one['waldir'])];
   for (const path of [dataDir, ...created.filter(isElsewhere), ...archivesOf(settings)]) {
     disk.reserve(path);
   }
-  const directories = Object.entries(parameters)
+  const directories = parameters
     .filter(([name]) => /[_.]director(y|ies)$/i.test(name))
     .flatMap(([, value]) => String(value).split(/\s*,\s*/));
   for (const path of directories.filter(isAbsolute).filter(isElsewhere)) disk.directory(path);
@@ -115,6 +119,8 @@ function writeDirectories({ node, settings }: NodeMachine, disk: Disk): void {
   }
 }
 
+const OF_SERVER = ['login-tls', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file'] as const;
+
 /**
  * The sections that can name TLS files. Each row has the section, the ID of the condition to
  * report, and the settings for the certificate, private key and CA.
@@ -123,7 +129,7 @@ const CERTIFICATES = [
   ['postgresql.authentication.replication', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
   ['postgresql.authentication.superuser', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
   ['postgresql.authentication.rewind', 'login-tls', 'sslcert', 'sslkey', 'sslrootcert'],
-  ['postgresql.parameters', 'login-tls', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file'],
+  ['postgresql.parameters', ...OF_SERVER],
   ['restapi', 'restapi-tls', 'certfile', 'keyfile', 'cafile'],
   ['ctl', 'restapi-tls', 'certfile', 'keyfile', 'cacert'],
   ['etcd', 'etcd-credentials', 'cert', 'key', 'cacert'],
@@ -132,11 +138,17 @@ const CERTIFICATES = [
 
 /** Yields each section that uses TLS files, with absolute paths for certificate, key and CA. */
 export function* certificatesIn(settings: Settings) {
-  for (const [section, condition, ...keys] of CERTIFICATES) {
-    const values = effective(settings, section);
+  const ofRoles = ROLES.map((role) => roleSectionOf(settings, role))
+    .filter((path) => Object.keys(mappingAt(settings, path)).some((key) => key.startsWith('ssl')))
+    .map((path) => [path, ...OF_SERVER] as const);
+  for (const [section, condition, ...keys] of [...CERTIFICATES, ...ofRoles]) {
+    const isOfServer = section.includes('.parameters');
+    const values = isOfServer
+      ? { ...effective(settings, 'postgresql.parameters'), ...mappingAt(settings, section) }
+      : effective(settings, section);
     const defaults = isOn(values['ssl']) ? ['server.crt', 'server.key'] : [];
     if (/^verify/.test(String(values['sslmode']))) defaults[2] = '.postgresql/root.crt';
-    const base = section.endsWith('parameters') ? dataDirIn(settings) : HOME;
+    const base = isOfServer ? dataDirIn(settings) : HOME;
     const paths = keys
       .map((name, i) => values[name] ?? defaults[i])
       .map((given) => (typeof given === 'string' && given ? resolve(base, given) : undefined));

@@ -106,8 +106,8 @@ function matchOf(rule: string, caller: Caller, isTls: boolean): { match: Answer;
   const fields =
     rule
       .replace(/#.*/, '')
-      .replace(/,\s+/g, ',')
-      .match(/(?:"[^"]*"|\S)+/g) ?? [];
+      .replace(/,[ \t]+/g, ',')
+      .match(/(?:"[^"]*"|[^ \t\r\n])+/g) ?? [];
   const [type = '', databases = '', users = '', address = '', ...rest] = fields;
   if (type.startsWith('include')) return { match: 'maybe', method: 'include' };
   const transports: Readonly<Record<string, Answer>> = {

@@ -5,8 +5,14 @@ import { dirname } from 'node:path';
 import { pathsIn } from '../../config/commands.ts';
 import { isOn } from '../../config/features.ts';
 import type { LabOptions } from '../../config/options.ts';
+import { ROLES } from '../../config/roles.ts';
 import { patched, readConfig } from '../../config/user-config.ts';
 import { type NodeFile, parameterOf } from './cluster-files.ts';
+
+export const isArchiving = (file: Pick<NodeFile, 'settings'>): boolean =>
+  ROLES.map((role) => parameterOf(file, 'archive_mode', role)).some(
+    (mode) => isOn(mode) || /^always$/i.test(String(mode)),
+  );
 
 /**
  * Safety: throws if the user's commands would write into a directory that holds WAL. A lab is
@@ -14,9 +20,9 @@ import { type NodeFile, parameterOf } from './cluster-files.ts';
  */
 export function checkArchives(file: Pick<NodeFile, 'settings'>): void {
   const commands = ['archive_cleanup_command', 'recovery_end_command'];
-  const mode = parameterOf(file, 'archive_mode');
-  if (isOn(mode) || /^always$/i.test(String(mode))) commands.push('archive_command');
-  for (const path of commands.flatMap((name) => pathsIn(String(parameterOf(file, name))))) {
+  if (isArchiving(file)) commands.push('archive_command');
+  const texts = commands.flatMap((name) => ROLES.map((role) => parameterOf(file, name, role)));
+  for (const path of pathsIn(texts.join(' '))) {
     const dir = [path, dirname(path)].find((one) => existsSync(one) && statSync(one).isDirectory());
     if (dir === undefined || !readdirSync(dir).some((name) => /0000[\dA-F]{20}/.test(name)))
       continue;

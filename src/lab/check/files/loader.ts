@@ -3,10 +3,12 @@
  * lacks what only PyYAML refuses, such as a tab before a comment.
  */
 
+import { readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { run } from '../../cluster/programs.ts';
 import { notInstalled } from '../../cluster/setup.ts';
 import { labError } from '../../config/directory.ts';
+import { findOddSpace } from '../../config/user-config.ts';
 import type { Caveat } from '../../scenario/result.ts';
 import { warning } from '../classes.ts';
 
@@ -35,6 +37,8 @@ export async function loadingFaults(path: string, patroni = 'patroni'): Promise<
     const [, file = path, place] =
       [...stderr.matchAll(/in "(.+)", (line \d+, column \d+)/g)].at(-1) ?? [];
     const where = place === undefined ? '' : ` at ${place}`;
-    return [warning('unloadable', `Patroni cannot load ${file}: it exits with ${kind}${where}.`)];
+    const space = place && findOddSpace(readFileSync(file, 'utf8').replace(/^\ufeff/, ''));
+    const text = `Patroni cannot load ${file}: it exits with ${kind}${where}.`;
+    return [warning('unloadable', space ? `${text} Its ${space}.` : text)];
   }
 }

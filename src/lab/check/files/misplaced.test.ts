@@ -50,6 +50,14 @@ it.each<[string, unknown]>([
 it.each<Settings>([
   { 'postgresql.parameters': { wal_level: 'hot_standby', max_wal_senders: '10' } },
   { 'postgresql.use_slots': 'on' },
+  { replicatefrom: false },
+  {
+    site: 'east',
+    'bootstrap.dcs': { synchronous_cross_site: 'Prefer_Remote', primary_race_backoff: 9 },
+  },
+  {
+    postgresql: { parameters_primary: { work_mem: 9 }, pg_ident_replica: [], rewind: ['progress'] },
+  },
   { 'bootstrap.dcs.use_pg_rewind': true },
   { 'bootstrap.dcs.synchronous_mode': 'quorum', 'watchdog.mode': false },
   { 'bootstrap.dcs.synchronous_mode': '$MODE' },
@@ -64,6 +72,54 @@ it.each<Settings>([
   { 'bootstrap.dcs.tags': { nofailover: false } },
 ])('%j is ignored, but that harms no failover', (both) => {
   expect(warningsOf(both)).toMatchObject([{ status: 'conditional' }]);
+});
+
+it.each<[string, Settings, string]>([
+  ['bootstrap.postgresql', { use_pg_rewind: false }, 'use_pg_rewind'],
+  ['bootstrap.postgresql', { parameters: { wal_keep_size: '2GB' } }, 'wal_keep_size'],
+  ['bootstrap.dcs.parameters', { archive_mode: 'on', work_mem: '8MB' }, 'archive_mode'],
+  ['bootstrap.dcs.postgres', { parameters: { wal_level: 'logical' } }, 'wal_level'],
+  ['dcs', { synchronous_mode: true, ttl: 20 }, 'synchronous_mode'],
+])('it is a fault that Patroni ignores the block %s: %j', (id, block, key) => {
+  const text = expect.stringContaining(`, and with it ${key}.`);
+  expect(warningsOf({ [id]: block })).toMatchObject([{ id, status: 'failed', text }]);
+});
+
+it.each<[Settings, string]>([
+  [{ 'bootstrap.postgresql': { use_pg_rewind: true, parameters: { work_mem: 9 } } }, 'conditional'],
+  [{ 'postgresql.parameters.max_wal_senders': 5 }, 'conditional'],
+  [{ 'postgresql.parameters.max_wal_senders': 11 }, 'failed'],
+  [
+    {
+      'postgresql.parameters.max_replication_slots': 15,
+      [`${PG}.parameters.max_replication_slots`]: 20,
+    },
+    'conditional',
+  ],
+  [
+    { 'postgresql.parameters.wal_keep_size': '1GB', [`${PG}.parameters.wal_keep_size`]: 2048 },
+    'conditional',
+  ],
+  [
+    { 'postgresql.parameters.wal_keep_size': '3GB', [`${PG}.parameters.wal_keep_size`]: 2048 },
+    'failed',
+  ],
+  [
+    { 'postgresql.parameters.wal_keep_segments': 64, [`${PG}.parameters.wal_keep_size`]: '1GB' },
+    'conditional',
+  ],
+  [{ 'postgresql.parameters.wal_keep_segments': 9 }, 'failed'],
+  [
+    { 'postgresql.parameters.wal_level': 'replica', [`${PG}.parameters.wal_level`]: 'logical' },
+    'conditional',
+  ],
+  [{ 'postgresql.parameters.wal_level': 'logical' }, 'failed'],
+  [{ [`${PG}.parameters_primary.wal_keep_size`]: '2GB' }, 'failed'],
+  [{ 'postgresql.parameters_replica.synchronous_comit': 'on' }, 'failed'],
+  [{ 'bootstrap.dcs.synchronous_cross_site': 'remote' }, 'failed'],
+  [{ [`${PG}.synchronous_cross_site`]: 'remote_only' }, 'failed'],
+])('%j is judged by the value that applies: %s', (both, status) => {
+  expect(warningsOf(both)).toMatchObject([{ status }]);
 });
 
 it('a configuration key that Patroni never reads is listed as unread, without a warning', () => {

@@ -44,8 +44,9 @@ it.each(DEFECT_CASES)(
 it.each<[string, Settings]>([
   ['command', { 'postgresql.pre_promote': '/fence' }],
   ['command', { [`${PG}.callbacks.on_role_change`]: '/vip' }],
-  ['command', { [`${PG}.recovery_conf.restore_command`]: 'fetch %f' }],
-  ['command', { 'postgresql.parameters': { archive_mode: true, archive_command: 'push' } }],
+  ['command', { [`${PG}.recovery_conf.restore_command`]: 'cp /wal/%f %p' }],
+  ['backup-tool', { [`${PG}.recovery_conf.restore_command`]: 'fetch %f' }],
+  ['backup-tool', { 'postgresql.parameters': { archive_mode: true, archive_command: 'push' } }],
   ['command', { 'postgresql.parameters.recovery_end_command': 'notify' }],
   ['trigger-file', { 'postgresql.recovery_conf.promote_trigger_file': '/promote' }],
   ['other-dcs', { etcd3: null, consul: { host: 'consul:8500' } }],
@@ -186,8 +187,9 @@ it.each([
 it.each([
   ['exit 0', []],
   ['cd /', []],
-  ['exit 1', ['command']],
-  ['cd / && push %p', ['command']],
+  ['exit 1', ['backup-tool']],
+  ['cd / && push %p', ['backup-tool']],
+  ['cp %p /wal/%f', ['command']],
 ])('the archive_command "%s" needs a run only if it does something', (archive_command, rules) => {
   const both = { 'postgresql.parameters': { archive_mode: true, archive_command } };
   expect(rulesOf(filesWith({ both }), OPEN)).toEqual(rules);

@@ -4,6 +4,7 @@ import { isIPv4 } from 'node:net';
 import { labError, mappingAt, valueAt } from '../../config/directory.ts';
 import { isOn } from '../../config/features.ts';
 import type { Settings } from '../../config/options.ts';
+import { ROLES } from '../../config/roles.ts';
 import { nested, patched, readText, withValue } from '../../config/user-config.ts';
 import { type Parameters, readPostgresqlConf } from './postgresql-conf.ts';
 
@@ -35,7 +36,7 @@ export const NO_SUPPLEMENTS: Supplements = {
  * Settings".
  */
 const PATHS: readonly (readonly [RegExp, string])[] = [
-  [/^(name|namespace|scope|thread_(pool|stack)_size)$/, '$1'],
+  [/^(name|namespace|scope|site|thread_(pool|stack)_size)$/, '$1'],
   [/^(restapi|ctl)_(username|password)$/, '$1.authentication.$2'],
   [/^(superuser|replication|rewind)_(\w+)$/, 'postgresql.authentication.$1.$2'],
   [/^postgresql_(listen|(connect|proxy)_address|(config|data|bin)_dir|pgpass)$/, 'postgresql.$1'],
@@ -48,6 +49,7 @@ const PATHS: readonly (readonly [RegExp, string])[] = [
 /** The settings that a lab can supply if they have a placeholder. */
 const SUPPLIED = [
   'name',
+  'site',
   ...['restapi', 'postgresql'].flatMap((one) => [`${one}.listen`, `${one}.connect_address`]),
   ...['superuser', 'replication', 'rewind'].map(
     (one) => `postgresql.authentication.${one}.username`,
@@ -56,6 +58,9 @@ const SUPPLIED = [
     ['proxy', 'url', 'hosts', 'host'].map((key) => `${one}.${key}`),
   ),
   ...['postgresql', 'bootstrap', 'bootstrap.dcs.postgresql'].map((one) => `${one}.pg_hba`),
+  ...['postgresql', 'bootstrap.dcs.postgresql'].flatMap((one) =>
+    ROLES.map((role) => `${one}.pg_hba_${role}`),
+  ),
   'restapi.allowlist',
 ];
 
@@ -77,7 +82,12 @@ export function variableOf(path: string): string | undefined {
 
 function parsed(path: string, text: string): unknown {
   if (/\.(hosts|allowlist)$/.test(path)) return text.replace(/^\[|\]$/g, '').match(/[^\s'",]+/g);
-  if (/\.(insecure|use_proxies|allowlist_include_members)$/.test(path)) return isOn(text);
+  if (
+    /\.(insecure|use_proxies|allowlist_include_members|verify|verify_hostname|hostname_checks_common_name)$/.test(
+      path,
+    )
+  )
+    return isOn(text);
   return /(\.port|_size)$/.test(path) ? Number(text) : text;
 }
 

@@ -238,3 +238,27 @@ it.each([
     expect(curedBy(advice)).toEqual(cured);
   },
 );
+
+it.each<[string, Settings, string, boolean]>([
+  ['4.1.6', {}, 'synchronous_node_count=2', false],
+  ['5.0.0', {}, 'synchronous_cross_site=prefer_remote', true],
+])(
+  'if the site of the primary and its standby fails, Patroni %s with %j gets %s',
+  (patroni, file, setting, setsSite) => {
+    const settings = { ...SETTINGS, synchronous_mode: true };
+    const lost = trialOf('site-loss-dc1', STEADY, { settings, resumes: false });
+    const trial = { ...lost, lab: { ...lost.lab, versions: { patroni } } } as Trial;
+    const sites = 'dc1=pg1,pg2,etcd1/dc2=pg3,etcd2/dc3=etcd3';
+    const { advice, jobs } = plan([trial], file, { sites });
+    expect(advice.command).toBe(`patronictl edit-config --set ${setting}`);
+    expect(advice.diff.includes('+ site: dc2  # on pg3')).toBe(setsSite);
+    expect(jobs[0]?.options.setsSite).toBe(setsSite);
+  },
+);
+
+it("the advice changes synchronous_commit in the primary's section, if that sets it", () => {
+  const settings = { ...SETTINGS, synchronous_mode: true, synchronous_commit: 'off' };
+  const file = { postgresql: { parameters_primary: { synchronous_commit: 'off' } } };
+  const { change } = plan([trialOf('postgres-crash', STEADY, { settings })], file);
+  expect(change).toEqual({ postgresql: { parameters_primary: { synchronous_commit: 'on' } } });
+});

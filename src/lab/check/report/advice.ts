@@ -2,7 +2,7 @@
 
 import { valueAt } from '../../config/directory.ts';
 import { namesOf, type Settings } from '../../config/options.ts';
-import { formatSites } from '../../config/sites.ts';
+import { formatSites, siteOf } from '../../config/sites.ts';
 import { nested, patched } from '../../config/user-config.ts';
 import type { Check } from '../../scenario/result.ts';
 import { DCS } from '../files/cluster-files.ts';
@@ -99,8 +99,13 @@ export function planAdvice(
   const moved = remedies.find((remedy) => remedy.sites)?.sites;
   const layout = moved ?? formatSites(names.sites);
   const sites = addsNode && layout !== '' ? `${layout},pg3` : moved;
+  // Nodes get a new `site` if a remedy needs one that they lack, or if it moves them.
+  const hasSite = cluster.nodes.map(({ settings }) => Boolean(settings['site']));
+  const needsSite = remedies.some((remedy) => remedy.needsSite) && hasSite.includes(false);
+  const setsSite = needsSite || (sites !== undefined && hasSite.includes(true));
   const options = {
     ...base,
+    ...(setsSite && { setsSite }),
     ...(sites && { sites }),
     ...(moved && { members: 3 }),
     ...(addsNode && { nodes: 3 }),
@@ -128,8 +133,11 @@ export function planAdvice(
   const into = (name: string): Trial[] => (wasBad(name) ? reruns : priceRuns);
   const tree = Object.entries(set).map(([path, value]) => nested(path.split('.'), value));
   const change = tree.reduce(patched, {});
+  const after = namesOf(planned(changed).options);
+  const lineOn = (node: string): string => `+ site: ${siteOf(after.sites, node)}  # on ${node}`;
   const diff = [
     ...diffOf(file, change),
+    ...(setsSite ? after.nodes.map(lineOn) : []),
     ...(addsNode ? ['- --nodes 2', '+ --nodes 3'] : []),
     ...(sites ? [`- --sites ${formatSites(names.sites)}`, `+ --sites ${sites}`] : []),
   ];

@@ -10,8 +10,9 @@ import {
   portOfMember,
   textOf,
 } from '../../sandbox/layout.ts';
+import type { Options } from '../../scenario/scenario.ts';
 import { fails, onlyIf } from '../classes.ts';
-import { dcsKeyOf, etcdHostsOf, etcdOf } from '../files/access.ts';
+import { dcsKeyOf, etcdHostsOf, etcdOf, isLoopback } from '../files/access.ts';
 import { type Addresses, ownHostsOf } from '../files/addresses.ts';
 import type { ClusterFiles, NodeFile } from '../files/cluster-files.ts';
 import { EVERYTHING, FOLLOWING, MACHINE_LOSS } from '../files/reading.ts';
@@ -61,16 +62,32 @@ export function placeEtcd(nodes: readonly NodeFile[], addresses: Addresses, coun
     // If the files disagree on a user's password, the first file wins.
     passwords: new Map(files.flatMap(credentialsOf).reverse()),
   };
-  return { etcd, isComplete: isListed && length === remote.length };
+  return { etcd, isComplete: (isListed || count !== undefined) && length === remote.length };
+}
+
+/**
+ * Whether `--members` confirms that each file lists all of etcd. With a single file, a member may
+ * still be on the machine of an unknown node.
+ */
+export function listsAllMembers({ nodes, isPerNode }: ClusterFiles, { members }: Options): boolean {
+  const lists = nodes.map(({ settings }) => etcdHostsOf(settings));
+  const isWhole = (list: (typeof lists)[number]): boolean =>
+    list.length === members && list.every(({ name }) => !isLoopback(name));
+  return (
+    isPerNode &&
+    lists.every(isWhole) &&
+    new Set(lists.flat().map(({ name, port }) => `${name}:${port}`)).size === members
+  );
 }
 
 /** Records the lab's assumptions about etcd: the files give its addresses, but not its setup. */
 export function addEtcdStandIns(
-  { nodes }: ClusterFiles,
+  cluster: ClusterFiles,
   { etcd, machines, hosts }: Pick<Layout, 'etcd' | 'machines' | 'hosts'>,
   standIns: StandIns,
-  isUsersProgram: boolean,
+  options: Options,
 ): void {
+  const { nodes } = cluster;
   const add = (reason: string, ...condition: Parameters<typeof onlyIf>): void =>
     standIns.add('etcd', reason, onlyIf(...condition));
   const lists = nodes.map(({ settings }) => [
@@ -87,7 +104,7 @@ export function addEtcdStandIns(
     const isSpared = etcd.entrances.some(({ host }) => addresses.includes(host));
     return members.length === 0 && (isSpared || (list.length > 0 ? list.length < 3 : needsHosts));
   });
-  if (isGuessed) {
+  if (isGuessed && !listsAllMembers(cluster, options)) {
     const text = "etcd stays reachable, with a quorum, when a node's machine fails";
     add('it outlives the nodes', 'etcd-hosts', MACHINE_LOSS, text);
   }
@@ -107,7 +124,7 @@ export function addEtcdStandIns(
   }
   if (etcd.hasV2) {
     const text = 'your etcd serves the v2 API, which needs --enable-v2 and is gone since etcd 3.6';
-    add('the v2 API, without users', isUsersProgram ? 'enable-v2' : 'etcd-v2', FOLLOWING, text);
+    add('the v2 API, without users', options.etcd ? 'enable-v2' : 'etcd-v2', FOLLOWING, text);
   }
   if (etcd.isLenient) {
     const text = 'this Patroni can log in at your etcd, as it cannot at etcd 3.7';

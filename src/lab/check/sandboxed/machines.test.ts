@@ -18,7 +18,7 @@ const addressesOf = (cluster: ClusterFiles, nodes = 3) =>
 const idsOf = (cluster: ClusterFiles) =>
   layoutOf(cluster, { nodes: 2 }).readings.map(({ id }) => id);
 
-it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules for the lab's clients and the log's language", () => {
+it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules for the lab's clients and the log's format", () => {
   const both = {
     'postgresql.data_dir': '/pg',
     'postgresql.parameters.unix_socket_directories': '.',
@@ -34,12 +34,14 @@ it("the sandbox leaves complete Patroni files unchanged, except for pg_hba rules
       withValues(file, {
         'postgresql.pg_hba': [rules, valueAt(file, HBA)].flat(),
         [LANGUAGE]: 'C',
+        'postgresql.parameters.log_line_prefix': '%m [%p] %q(session) ',
       }),
     ),
   );
   expect(changes.filter(({ reason }) => !/system/.test(reason)).map(({ path }) => path)).toEqual([
     'postgresql.pg_hba',
     LANGUAGE,
+    'postgresql.parameters.log_line_prefix',
     "the socket's lock file",
     'the network',
     'directories, database and roles',

@@ -4,6 +4,8 @@ import { must } from '../../../base/assert.ts';
 import { needsOlderEtcd } from '../../../base/patroni-version.ts';
 import { differencesOf } from '../../config/differences.ts';
 import { valueAt } from '../../config/directory.ts';
+import { namesOf } from '../../config/options.ts';
+import { ROLES } from '../../config/roles.ts';
 import { withValue } from '../../config/user-config.ts';
 import type { Host } from '../../sandbox/host.ts';
 import {
@@ -41,7 +43,8 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const added = addsNode ? copies.slice(-1).map(({ address }) => address) : [];
   if (!addsNode) addresses.checkRules(all.map(({ address }) => address));
   const { etcd, isComplete } = placeEtcd(all, addresses, members);
-  const context = { cluster, standIns, etcd, added, allowCommands, host };
+  const sites = options.setsSite ? namesOf(options).sites : undefined;
+  const context = { cluster, standIns, etcd, added, allowCommands, host, sites };
   const machines = all.map((file): NodeMachine => {
     const settings = settingsFor(file, context);
     standIns.addUnexplained(file.settings, settings);
@@ -85,14 +88,15 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const isOld = host !== undefined && !options.etcd && needsOlderEtcd(host.versions.patroni);
   const isLenient = isOld && etcd.passwords.size > 0;
   const layout = { machines, hosts: addresses.hosts, etcd: { ...etcd, isLenient } };
-  addEtcdStandIns(cluster, layout, standIns, Boolean(options.etcd));
+  addEtcdStandIns(cluster, layout, standIns, options);
   return { ...layout, ...standIns.lists };
 }
 
 /** Throws `NoSandbox` if the sandbox cannot run the node's rules or addresses. */
 function checkRunnable(file: NodeFile): void {
   const { settings } = file;
-  if (hbaOf(file)?.some((rule) => /^\s*include|^[^#=]*[\s,]@/.test(String(rule)))) {
+  const rules = ROLES.flatMap((role) => hbaOf(file, role) ?? []);
+  if (rules.some((rule) => /^\s*include|^[^#=]*[\s,]@/.test(String(rule)))) {
     throw new NoSandbox('pg_hba includes other files: give all rules in one with --pg-hba');
   }
   if (hostsOf(valueAt(settings, 'postgresql.listen')).join() === '::') {
@@ -151,7 +155,8 @@ function copiesOf(
       rules.flatMap((rule) => [
         ...new Set([`${rule}`, `${rule}`.replace(/\b\d+(\.\d+){3}\b/g, swap)]),
       ]);
-    for (const path of ['postgresql.pg_hba', 'restapi.allowlist']) {
+    const ofRoles = ROLES.map((role) => `postgresql.pg_hba_${role}`);
+    for (const path of ['postgresql.pg_hba', ...ofRoles, 'restapi.allowlist']) {
       const rules = valueAt(settings, path);
       if (Array.isArray(rules)) settings = withValue(settings, path, mirror(rules));
     }

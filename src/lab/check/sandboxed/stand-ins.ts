@@ -14,17 +14,17 @@ import { CATCH_UP, EVERYTHING, readingsOf } from '../files/reading.ts';
  * findings are dropped in favour of the test's result.
  */
 const RUN =
-  /^(scope|postgresql-address|pg_hba-.*|(no-)?password.*|restapi-.*|login-tls|etcd-.*|rewind-role|socket)$/;
+  /^(scope|postgresql-address|pg_hba-.*|(no-)?password.*|restapi-.*|login-tls|etcd-.*|rewind-(role|options)|socket)$/;
 
 /**
  * The failures that a stand-in can itself cause, keyed by its path or condition ID. Each entry has
  * a pattern for the nodes' logs, and the affected checks. A matching failure is inconclusive.
  */
 const SYMPTOMS: Readonly<Record<string, readonly [RegExp, Reading['affects']?]>> = {
-  // Errors of confined commands that need another host or a privilege. "LOG:" lines are excluded:
-  // PostgreSQL logs the same words for an invalid address in its own settings.
+  // Errors of confined commands that need another host, a privilege or a backup repository. "LOG:"
+  // lines are excluded at first: PostgreSQL logs the same words for an address in its own settings.
   machines: [
-    /(Network is unreachable|Could not resolve|Name or service not known|no such host|Read-only file system|\bsudo:)(?<!LOG: .*)/i,
+    /(Network is unreachable|Could not resolve|Name or service not known|no such host|Read-only file system|\bsudo:)(?<!LOG: .*)|archive command (failed|was terminated)|could not restore file|Error creating replica using method (?!basebackup)/i,
   ],
   restore_command: [/has already been removed|could not find previous WAL record/, CATCH_UP],
   // The user's pre_promote script, had it run, might have fenced the old primary.
@@ -107,6 +107,10 @@ export class StandIns {
   get lists() {
     const changes = [...this.#changes.values()];
     const readings = [...this.#readings.values()];
-    return { changes, readings, excuses: this.#excuses };
+    // These are the faults that the running nodes confirm or refute.
+    const suspected = this.found.filter(
+      ({ status, text }) => status === 'failed' && !this.#readings.has(text),
+    );
+    return { changes, readings, suspected, excuses: this.#excuses };
   }
 }

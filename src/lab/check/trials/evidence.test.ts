@@ -1,7 +1,8 @@
 import { expect, it, vi } from 'vitest';
 import type { Lab } from '../../cluster/lab.ts';
-import { patronictl } from '../../cluster/nodes.ts';
+import { patronictl, standbysOf } from '../../cluster/nodes.ts';
 import { startIfDown, stopProgram } from '../../cluster/programs.ts';
+import { archiveFindings } from './archiving.ts';
 import { recurringErrors, renewsLeaderKey, watchEvidence } from './evidence.ts';
 import { preferLocalStandbys } from './standbys.ts';
 import { MB, walBytesOf, watchMissingWal, writeWalBefore, writeWalDuring } from './wal.ts';
@@ -27,6 +28,7 @@ vi.mock('../../cluster/nodes.ts', async (original) => ({
   leaderOf: () => 'pg1',
   untilModesApply() {},
   patronictl: vi.fn(),
+  standbysOf: vi.fn(),
   timingOf: () => ({ loopMs: 1000 }),
 }));
 vi.mock('../../config/directory.ts', async (original) => ({
@@ -47,10 +49,9 @@ vi.mock('../../observe/sql.ts', async (original) => ({
   },
 }));
 
-function labWith(earlier: string[], next: string[][] = [], archiveFailures: object[] = []): Lab {
+function labWith(earlier: string[], next: string[][] = []): Lab {
   Object.assign(fake, { logs: { pg1: [], pg2: earlier, pg3: [] }, next });
-  const probes = { query: async () => archiveFailures };
-  return { nodes: ['pg1', 'pg2', 'pg3'], probes } as unknown as Lab;
+  return { nodes: ['pg1', 'pg2', 'pg3'] } as unknown as Lab;
 }
 
 it("the evidence has this failure's rebuilds, and any command that has ever failed to start", () => {
@@ -67,6 +68,7 @@ it("the evidence has this failure's rebuilds, and any command that has ever fail
     rewindError: error('last'),
     notStarted: ['/bin/callback'],
     excuses: [],
+    isConfined: false,
   });
 });
 
@@ -79,18 +81,25 @@ it.each([
 });
 
 it.each([
-  [['xy', 'zyx', 'yz'], [], ['logged-error']],
-  [['x', 'x', 'y'], [], []],
-  [['x', 'y', 'x'], [], []],
-  [[], [{}], ['archive-error']],
-])(
-  'the errors %j in three cycles and the archive failures %j warn of %j',
-  async (cycles, rows, ids) => {
-    const lines = cycles.map((errors) => [...errors].map((error) => `ERROR: ${error}`));
-    const warnings = await recurringErrors(labWith([], lines, rows));
-    expect(warnings.map(({ id }) => id)).toEqual(ids);
-  },
-);
+  [['xy', 'zyx', 'yz'], ['logged-error']],
+  [['x', 'x', 'y'], []],
+  [['x', 'y', 'x'], []],
+])('the errors %j in three cycles warn of %j', async (cycles, ids) => {
+  const lines = cycles.map((errors) => [...errors].map((error) => `ERROR: ${error}`));
+  const warnings = await recurringErrors(labWith([], lines));
+  expect(warnings.map(({ id }) => id)).toEqual(ids);
+});
+
+it.each([
+  ['LOG:  checkpoint starting', 'failed'],
+  ['LOG:  archive command failed with exit code 55', 'unknown'],
+])('an error that recurs beside "%s" is %s', async (line, status) => {
+  const excuses = [{ symptom: /archive command failed/, text: 'the lab has no repository' }];
+  const lab = labWith([], Array(3).fill(['ERROR: no repository', line]));
+  expect(await recurringErrors({ ...lab, sandbox: { excuses } } as never)).toMatchObject([
+    { status },
+  ]);
+});
 
 it.each([
   'pg_rewind: error: could not find previous WAL record',
@@ -148,29 +157,39 @@ it.each([
 );
 
 it.each([
-  ['cp: cannot create regular file', 'failed'],
-  ['ssh: Could not resolve hostname backup', 'unknown'],
-])('an archive that fails with "%s" is %s', async (line, status) => {
-  const excuses = [{ symptom: /Could not resolve/, text: 'the lab has no network' }];
-  const lab = Object.assign(
-    labThatAnswers(async () => [{}]),
-    { sandbox: { excuses } },
-  );
-  fake.logs['pg1']?.push(line);
-  expect(await recurringErrors(lab)).toMatchObject([{ id: 'archive-error', status }]);
+  ['is off', false, []],
+  ['works', true, []],
+  ['fails', false, ['failed']],
+  ['fails', true, ['unknown']],
+  ['cannot start', false, ['failed']],
+  ['cannot start', true, ['unknown']],
+  ['hangs', false, ['unknown']],
+])('if archiving %s (sandbox: %s), the findings are %j', async (state, isConfined, statuses) => {
+  const lab = labThatAnswers(async (_node, text) => {
+    if (text.includes('pg_switch_wal')) return state === 'is off' ? [] : [{ name: '0A' }];
+    if (state === 'cannot start') fake.logs['pg1']?.push('FATAL:  archive command failed with 127');
+    return state === (text.includes('last_failed_time') ? 'fails' : 'works') ? [{}] : [];
+  });
+  const findings = await archiveFindings({ ...lab, sandbox: isConfined ? {} : undefined } as never);
+  expect(findings).toMatchObject(statuses.map((status) => ({ id: 'archive-error', status })));
 });
 
 it.each([
-  ['pg2', []],
-  ['pg3', ['pg3']],
-])('before the site of pg1 and pg2 fails, the synchronous %s restarts %j', async (name, nodes) => {
-  vi.clearAllMocks();
-  const sites = new Map([
-    ['a', ['pg3']],
-    ['b', ['pg1', 'pg2']],
-  ]);
-  const probes = { query: async () => [{ name }], roleOf: () => 'replica' };
-  await preferLocalStandbys({ lab: { ...labWith([]), sites, probes } } as never, () => {});
-  expect(vi.mocked(stopProgram).mock.calls.map(([, node]) => node)).toEqual(nodes);
-  expect(vi.mocked(startIfDown).mock.calls.flatMap(([, started]) => started)).toEqual(nodes);
-});
+  ['pg2', ['pg2', 'pg3'], []],
+  ['pg3', ['pg2', 'pg3'], ['pg3']],
+  ['pg3', ['pg3'], []],
+])(
+  'before the site of pg1 and pg2 fails, with %s synchronous and %j preferred, %j restart',
+  async (name, preferred, nodes) => {
+    vi.clearAllMocks();
+    vi.mocked(standbysOf).mockResolvedValue({ preferred } as never);
+    const sites = new Map([
+      ['a', ['pg3']],
+      ['b', ['pg1', 'pg2']],
+    ]);
+    const probes = { query: async () => [{ name }], roleOf: () => 'replica' };
+    await preferLocalStandbys({ lab: { ...labWith([]), sites, probes } } as never, () => {});
+    expect(vi.mocked(stopProgram).mock.calls.map(([, node]) => node)).toEqual(nodes);
+    expect(vi.mocked(startIfDown).mock.calls.flatMap(([, started]) => started)).toEqual(nodes);
+  },
+);

@@ -1,17 +1,20 @@
 /** Searches the nodes' logs and statistics for problems that clients cannot see. */
 
-import { type Excuse, type Lab, poll, quiet, sleep } from '../../cluster/lab.ts';
+import { type Excuse, type Lab, poll, quiet, sleep, until } from '../../cluster/lab.ts';
 import { errorsIn, followLog } from '../../cluster/logs.ts';
-import { leaderOf, timingOf } from '../../cluster/nodes.ts';
+import { timingOf } from '../../cluster/nodes.ts';
 import { withoutSecrets } from '../../config/commands.ts';
 import type { Caveat } from '../../scenario/result.ts';
-import { warning } from '../classes.ts';
+import { type Reading, warning } from '../classes.ts';
+import { DURABILITY_PARAMETERS, durabilityFaults } from '../files/durability.ts';
 
 export interface Evidence {
   /** The nodes whose data Patroni deleted, each with the error of pg_rewind if there was one. */
   readonly rebuilt: readonly { readonly node: string; readonly cause: string | undefined }[];
   /** The programs that Patroni could not start. */
   readonly notStarted: readonly string[];
+  /** Whether a sandbox limits the files that those programs can see. */
+  readonly isConfined?: boolean;
   /** Signs that the sandbox itself may have caused a failure. */
   readonly excuses?: readonly Excuse[];
   /** The error of pg_rewind, if Patroni has stopped retrying it. */
@@ -46,6 +49,7 @@ export function watchEvidence(lab: Lab): () => Evidence {
     }),
     rewindError: rewindErrorBefore(/ERROR: Failed to rewind from/, all())?.cause,
     excuses: excusesFor(lab, all()),
+    isConfined: lab.sandbox !== undefined,
     // Searches the whole log, because the on_start callback runs before any failure.
     notStarted: [
       ...new Set(
@@ -69,34 +73,42 @@ export async function renewsLeaderKey(lab: Lab, ms: number): Promise<boolean> {
   return (await poll(lab, quiet, 'the leader key', obstacle, ms)) === null;
 }
 
-/** Finds a failing archive, and errors that a healthy cluster logs in three consecutive cycles. */
+/** Finds errors that a healthy cluster logs in three consecutive cycles. */
 export async function recurringErrors(lab: Lab): Promise<Caveat[]> {
   const during = async () => {
     const logs = lab.nodes.map((node) => followLog(lab, node));
     await sleep(lab, timingOf(lab).loopMs + MARGIN_MS);
     return errorsIn(logs.flatMap((read) => read()));
   };
+  const logs = lab.nodes.map((node) => followLog(lab, node));
   let errors = await during();
   for (let cycle = 0; cycle < 2 && errors.length > 0; cycle++) {
     const again = await during();
     errors = errors.filter(({ kind }) => again.some((one) => one.kind === kind));
   }
+  if (errors.length === 0) return [];
   const quoted = errors.slice(0, 3).map(({ text }) => `"${withoutSecrets(text)}"`);
-  const warnings: Caveat[] = [];
-  const add = (id: 'logged-error' | 'archive-error', text: string, lines: string[]): void => {
-    const [excuse] = excusesFor(lab, lines);
-    const doubt = excuse && warning('confined-error', `${text}, but ${excuse.text}.`, id);
-    warnings.push(doubt ?? warning(id, `${text}.`));
-  };
-  if (quoted.length > 0) {
-    const text = `The healthy cluster keeps logging ${quoted.join(' and ')}`;
-    add('logged-error', text, quoted);
+  const text = `The healthy cluster keeps logging ${quoted.join(' and ')}`;
+  const [excuse] = excusesFor(
+    lab,
+    logs.flatMap((read) => read()),
+  );
+  const doubt = excuse && warning('confined-error', `${text}, but ${excuse.text}.`, 'logged-error');
+  return [doubt ?? warning('logged-error', `${text}.`)];
+}
+
+/** Asks each running node for the parameters that decide durability, which no file may show. */
+export async function readDurabilityFaults(lab: Lab): Promise<Reading[]> {
+  const text = `select ${DURABILITY_PARAMETERS.map((name) => `current_setting('${name}') as ${name}`)}`;
+  const faults: Reading[] = [];
+  for (const node of lab.nodes) {
+    await until(lab, quiet, `the settings of ${node}`, async () => {
+      // A node that has not rejoined fails another check.
+      if (!['primary', 'replica'].includes(lab.probes.roleOf(node))) return null;
+      const rows = await lab.probes.query<Record<string, string>>(node, text);
+      for (const row of rows) faults.push(...durabilityFaults((name) => row[name]));
+      return null;
+    });
   }
-  // Ask pg_stat_archiver: the log may be silent, as the archiver waits a minute between attempts.
-  const failing = `select from pg_stat_archiver where last_failed_time > coalesce(last_archived_time, '-infinity')`;
-  if ((await lab.probes.query(leaderOf(lab), failing)).length > 0) {
-    const text = 'archive_command keeps failing, so WAL is not archived';
-    add('archive-error', text, followLog(lab, leaderOf(lab), 0)());
-  }
-  return warnings;
+  return faults;
 }

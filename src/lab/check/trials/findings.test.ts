@@ -54,15 +54,6 @@ it('an unobserved write or downtime is unknown, and writes that never resume exc
   ]).toEqual(['unknown', 'unknown', 'failed', 'passed']);
 });
 
-it("a result is unknown if the lab's Patroni is too old for a setting", () => {
-  const changes = ['needs Patroni 4.1', 'has no effect in a lab'].map(
-    (reason) => ({ kind: 'ignored', path: 'a', reason }) as never,
-  );
-  const [check] = trialOf('node-crash', FAILOVER, { changes }).checks;
-  expect(idsOn(check)).toEqual(['patroni-version']);
-  expect(check?.status).toBe('unknown');
-});
-
 it.each<[Decisions, string, string]>([
   [{}, 'passed failed unknown passed', 'FAIL'],
   [{ accepted: ['scope'] }, 'passed passed unknown passed', 'UNKNOWN'],

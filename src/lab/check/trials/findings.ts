@@ -142,7 +142,10 @@ export function checksOf(observation: Observation): Check[] {
     ...(observation.lacksDcs ? [checkOf('dcs-returns', null, WITHOUT_DCS)] : []),
     ...(observation.evidence?.notStarted ?? []).map((program): Check => {
       const observed = `Patroni could not start the callback or command ${program}`;
-      return { line: 0, text: 'commands-start', status: 'failed', observed };
+      const check = { line: 0, text: 'commands-start', status: 'failed', observed } as const;
+      if (!observation.evidence?.isConfined) return check;
+      const doubt = 'but the sandbox may hide it or its interpreter: give their paths with --share';
+      return { ...check, status: 'unknown', observed: `${observed}, ${doubt}` };
     }),
   ];
 }
@@ -152,17 +155,14 @@ export const sentenceOf = ({ id, status, text }: Caveat): string =>
   `${status === 'failed' ? text : `Only if ${text}.`} [${id}]`;
 
 /** Applies the findings in the user's files, and the check's own caveats, to its status. */
-function withReadings(check: Check, { failure, demands, changes, record }: Observation): Check {
+function withReadings(check: Check, { failure, demands, record }: Observation): Check {
   // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
   const hasFailedOver = failure.name === 'postgres-crash' && wasReplaced(record);
   const actual = hasFailedOver ? ({ ...failure, course: 'failover' } as const) : failure;
-  const own = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
-  const tooNew = changes
-    .filter(({ kind, reason }) => kind === 'ignored' && reason.includes('needs Patroni'))
-    .map(({ path, reason }) =>
-      onlyIf('patroni-version', {}, `your Patroni also ignores ${path}: ${reason}`),
-    );
-  const open = openOf([...(check.caveats ?? []), ...own, ...tooNew], demands);
+  const bearing = demands.readings.filter((reading) => bearsOn(reading, actual, check.text));
+  // The files and each running node can show the same fault.
+  const own = new Map(bearing.map((one) => [one.text, one])).values();
+  const open = openOf([...(check.caveats ?? []), ...own], demands);
   const faults = open.filter(({ status }) => status === 'failed');
   // Conditions are attached only to a check that passes.
   const unmet = check.status === 'passed' && faults.length === 0 ? open : [];

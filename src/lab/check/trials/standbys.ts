@@ -1,10 +1,10 @@
 /**
- * Patroni does not know about sites, so its choice of synchronous standbys is a matter of chance.
+ * Among the standbys that it prefers, Patroni's choice of synchronous ones is a matter of chance.
  * Before the primary's site fails, this arranges the worst choice: the standbys in that same site.
  */
 
 import { type Print, until } from '../../cluster/lab.ts';
-import { leaderOf, untilModesApply } from '../../cluster/nodes.ts';
+import { leaderOf, standbysOf, untilModesApply } from '../../cluster/nodes.ts';
 import { startIfDown, stopProgram } from '../../cluster/programs.ts';
 import { nodeNamed } from '../../config/directory.ts';
 import type { Session } from '../../session.ts';
@@ -15,7 +15,8 @@ export async function preferLocalStandbys({ lab }: Session, print: Print): Promi
   const remote = lab.nodes.filter((node) => !site.includes(node));
   const text = "select application_name as name from pg_stat_replication where sync_state = 'sync'";
   const synchronous = () => lab.probes.query<{ name: string }>(leader, text);
-  const wanted = Math.min((await synchronous()).length, lab.nodes.length - remote.length - 1);
+  const local = (await standbysOf(lab, leader)).preferred.filter((node) => site.includes(node));
+  const wanted = Math.min((await synchronous()).length, local.length);
   const obstacle = async (): Promise<string | null> => {
     const { length } = (await synchronous()).filter(({ name }) =>
       site.includes(nodeNamed(lab, name)),

@@ -34,12 +34,16 @@ interface World {
   readonly missesChanges?: boolean;
   /** Whether each node's machine has an etcd member. */
   readonly isColocated?: boolean;
+  /** The node that runs with fsync off while it is the primary. */
+  readonly unsynced?: string;
+  readonly isConfined?: boolean;
 }
 let world: World;
 
 vi.mock('../../cluster/lab.ts', async (original) => ({
   ...(await original<object>()),
   untilNodes: async () => {},
+  until: (_lab: unknown, _print: unknown, _what: string, obstacle: () => unknown) => obstacle(),
   sleep: async (_lab: unknown, ms: number) => {
     world.nowMs += ms;
   },
@@ -76,6 +80,7 @@ vi.mock('../../observe/settings.ts', async (original) => ({
   ...(await original<object>()),
   readEffective: async () => ({ ...SETTINGS, ttl: 6, loop_wait: 1, ...world.settings }),
 }));
+vi.mock('./archiving.ts', () => ({ archiveFindings: async () => [{ id: 'archive-error' }] }));
 vi.mock('./consumer.ts', () => ({
   Consumer: class {
     start() {}
@@ -88,7 +93,11 @@ vi.mock('./evidence.ts', async (original) => ({
   ...(await original<object>()),
   recurringErrors: async () => [{ id: 'logged-error' }],
   renewsLeaderKey: async () => !world.lacksDcs,
-  watchEvidence: () => () => ({ rebuilt: world.rebuilt ?? [], notStarted: world.notStarted ?? [] }),
+  watchEvidence: () => () => ({
+    rebuilt: world.rebuilt ?? [],
+    notStarted: world.notStarted ?? [],
+    isConfined: world.isConfined,
+  }),
 }));
 vi.mock('./standbys.ts', () => ({ preferLocalStandbys: () => world.done.push('local standbys') }));
 vi.mock('./strain.ts', () => ({
@@ -139,9 +148,13 @@ describe('a trial', () => {
     const roleOf = (node: string) =>
       world.record.roles.findLast((one) => one.node === node && one.atMs <= world.nowMs)?.role;
     const membersOn = (node: string) => (world.isColocated ? [node.replace('pg', 'etcd')] : []);
+    const query = async (node: string) => {
+      const isOff = node === world.unsynced && roleOf(node) === 'primary';
+      return [{ fsync: isOff ? 'off' : 'on' }];
+    };
     const session = {
       ...{
-        lab: { ...names, sandbox: { membersOn }, probes: { roleOf, query() {} } },
+        lab: { ...names, sandbox: { membersOn }, probes: { roleOf, query } },
         faults: { active },
         changes: [],
       },
@@ -192,7 +205,10 @@ describe('a trial', () => {
   );
 
   it('keeps the warnings about the healthy cluster', async () => {
-    expect((await run('node-crash', FAILOVER)).warnings).toEqual([{ id: 'logged-error' }]);
+    expect((await run('node-crash', FAILOVER)).warnings).toEqual([
+      { id: 'logged-error' },
+      { id: 'archive-error' },
+    ]);
   });
 
   const NO_WAL = { wal_keep_size: '0' };
@@ -214,6 +230,9 @@ describe('a trial', () => {
     ['node-crash', FAILOVER, { strain: 'too busy' }, 'error'],
     ['node-crash', FAILOVER, { missesChanges: true }, 'failed no-missed-changes'],
     ['node-crash', FAILOVER, { notStarted: ['/bin/a'] }, 'failed commands-start'],
+    ['node-crash', FAILOVER, { notStarted: ['/bin/a'], isConfined: true }, 'error'],
+    ['node-crash', FAILOVER, { unsynced: 'pg2' }, 'failed no-lost-writes replicas-rejoin'],
+    ['node-crash', FAILOVER, { unsynced: 'pg1' }, 'failed no-lost-writes replicas-rejoin'],
     ['node-crash', FAILOVER, { rebuilt: [{ node: 'pg1' }] }, 'failed replicas-rejoin'],
     ['partition', FAILOVER, { keepsWal: 'before', settings: NO_WAL }, 'error kept-wal'],
     ['standby-loss', STEADY, { keepsWal: 'during', settings: NO_WAL }, 'error kept-wal'],
