@@ -12,6 +12,14 @@ insert() { pg "$L" "set statement_timeout = 3000; insert into t values ($1)"; }
 postmaster() { head -n 1 "$LAB/pg$1/postmaster.pid"; }
 configure() { check "set $1" lab ctl edit-config --force -q -s "$1"; }
 root_ctl() { member_ctl ${ETCD_AUTH:+--user root:rootpw} "$@"; }
+has_applied() { grep -Eq "\"ttl\": ?$2\b" "$LAB/pg$1/patroni.dynamic.json"; }
+# set_timing TTL RETRY_TIMEOUT
+set_timing() {
+  check "set ttl=$1" lab ctl edit-config --force -q -s "ttl=$1" -s "retry_timeout=$2"
+  for n in $NODES; do wait_for 30 "pg$n has ttl=$1" has_applied "$n" "$1"; done
+  # Patroni moves its keys to a lease with the new TTL in its next cycle.
+  sleep $((LOOP_WAIT + 1))
+}
 # replica_takes_over SECONDS
 replica_takes_over() {
   wait_for "$1" "pg$R leads" is_leader "$R"
@@ -44,9 +52,11 @@ wait_for 15 "pg$L accepts writes" insert 2
 wait_for 10 "the replica has both rows" has_row "$R" 2
 
 log "---- etcd is down for less than retry_timeout: no demotion"
+# On a busy machine, a restart of etcd alone can take longer than the lab's usual retry_timeout.
+set_timing 90 40
 TIMELINE=$(timeline "$L")
 lab etcd-stop TERM
-sleep 2
+sleep $((LOOP_WAIT + 1))
 check "etcd restarts" lab etcd-start
 sleep $((2 * LOOP_WAIT))
 wait_for 20 "pg$L still leads" is_leader "$L"
@@ -57,6 +67,8 @@ lab etcd-stop KILL
 check "etcd restarts" lab etcd-start
 sleep $((2 * LOOP_WAIT))
 wait_for 20 "pg$L still leads" is_leader "$L"
+check "the timeline is unchanged" timeline_is "$L" "$TIMELINE"
+set_timing "$TTL" "$RETRY_TIMEOUT"
 
 log "---- the leader stops and deletes its key"
 lab patroni-stop "$L"
