@@ -349,9 +349,18 @@ describe('lab patroni check', () => {
     );
     expect(before).toContain('that --only leaves out: etcd-hosts.');
     expect(before).toMatch(
-      /check \S+given.yml --sandbox=false --only=switchover --advice=false --out=\S+ --postgresql-conf=CONF_FILE --allow-commands --members=\w+ '--accept=a b,citus,archive_command'\n/,
+      /check \S+given.yml --sandbox=false --only=switchover --advice=false --out=\S+ --postgresql-conf=CONF_FILE --members=\w+ '--accept=a b,citus,pre_promote,archive_command'\n/,
     );
     expect(stdout).toMatch(/it survived 1 of 1 failures, 1 of them on conditions; only/);
+  });
+
+  it('proposes to run the commands if none of them needs a backup repository', async () => {
+    const parameters = { archive_mode: 'on', archive_command: 'cp %p /wal/%f' };
+    const { stdout } = await checkFile(
+      { postgresql: { parameters, pre_promote: '/fence' } },
+      'switchover',
+    );
+    expect(stdout).toMatch(/ check .* --allow-commands\n/);
   });
 
   it('lists the same findings with --run=false', async () => {

@@ -115,6 +115,7 @@ function isCovered(settings: Settings, key: string, given: unknown, used: unknow
 
 /** Returns the path at which Patroni reads `key`, or undefined unless that path is unambiguous. */
 function placeOf(key: string): string | undefined {
+  if (key === 'postgresql') return `${DCS}.postgresql`;
   if (/^pg_hba(_primary|_replica)?$/.test(key)) return `postgresql.${key}`;
   if (/^(use_slots|parameters(_primary|_replica)?)$/.test(key)) return `${DCS}.postgresql.${key}`;
   const places = KNOWN_PATHS.map((path) => path.split('.'))

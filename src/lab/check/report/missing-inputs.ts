@@ -23,8 +23,12 @@ function wordsFor({ rule }: Finding): readonly string[] {
 
 /** Returns the user's command line with what would settle all these findings. */
 function commandFor(call: Call, flags: readonly Flag[], findings: readonly Finding[]): string {
-  const added = [...new Set(findings.flatMap(wordsFor))];
-  const byHand = findings.filter((one) => wordsFor(one).length === 0);
+  // --allow-commands would also run a backup tool, which fails in the sandbox.
+  const hasTool = findings.some(({ rule }) => rule === 'backup-tool');
+  const isByHand = (one: Finding): boolean =>
+    wordsFor(one).length === 0 || (hasTool && one.rule === 'command');
+  const byHand = findings.filter(isByHand);
+  const added = [...new Set(findings.filter((one) => !isByHand(one)).flatMap(wordsFor))];
   const accepted = [...listIn(call, 'accept'), ...idsOf(byHand)];
   const isReplaced = (name: string): boolean =>
     name === 'accept' || added.some((word) => word.split('=')[0] === `--${name}`);
