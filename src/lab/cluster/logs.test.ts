@@ -2,8 +2,8 @@ import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { withoutArguments } from '../observe/timeline.ts';
-import { keepLogs, postgresErrorIn } from './logs.ts';
+import { decisionIn, withoutArguments } from '../observe/timeline.ts';
+import { errorsIn, keepLogs, postgresErrorIn } from './logs.ts';
 
 const FORKED = 'new timeline 2 forked off current database system timeline 1';
 
@@ -61,7 +61,7 @@ it("the kept logs lack all that PostgreSQL's sessions log, but for the cause of 
   ];
   const lines = [
     ofSession('LOG:  statement: CREATE ROLE app'),
-    "\tLOGIN PASSWORD 'Secret-1'",
+    "\tIN ROLE INFO PASSWORD 'Secret-1'",
     ofSession('ERROR:  syntax error at or near "Secret-2"'),
     ofSession("LOG:  statement: select '] (session) FATAL:  Secret-3'"),
     kept[0],
@@ -71,4 +71,6 @@ it("the kept logs lack all that PostgreSQL's sessions log, but for the cause of 
   writeFileSync(join(dir, 'pg1.log'), lines.join('\n'));
   await keepLogs(dir, join(dir, 'kept.'));
   expect(readFileSync(join(dir, 'kept.pg1.log'), 'utf8').split('\n')).toEqual(kept);
+  const quoted = [errorsIn(lines as string[]), lines.map((line) => decisionIn(`${line}`))];
+  expect(JSON.stringify(quoted)).not.toContain('Secret');
 });

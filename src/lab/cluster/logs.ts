@@ -70,7 +70,7 @@ export function followLog(lab: Directory, node: string, from?: number): () => st
  */
 export function errorsIn(lines: readonly string[]) {
   const errors = new Map<string, { kind: string; text: string; count: number }>();
-  for (const line of lines) {
+  for (const line of withoutSessions(lines)) {
     const text = (ERROR.exec(line) ?? OTHER_ERROR.exec(line))?.slice(1).find(Boolean);
     if (text === undefined || ROUTINE.test(text)) continue;
     const kind = text.replace(/(0x)?[\da-f]*\d[\da-f]*/gi, '');

@@ -1,6 +1,7 @@
 /** Keeps a lab's record and clock, and copies Patroni's decisions from its logs into the record. */
 
 import { closeSync, fstatSync, openSync, readSync, statSync } from 'node:fs';
+import { SESSION_MARK } from '../config/files.ts';
 import { emptyRecord, type LabRecord, type Message, seconds, trim } from './record.ts';
 
 const POLL_MS = 250;
@@ -117,6 +118,8 @@ export class Timeline {
 
 /** The message of a line of Patroni's log, plain or JSON, unless it is noise. */
 export function decisionIn(line: string): string | undefined {
+  // Safety: a statement that PostgreSQL logs can look like such a line, and hold a password.
+  if (line.startsWith('\t') || line.includes(SESSION_MARK)) return undefined;
   const pattern = line.startsWith('{') ? /"message": ?"((?:[^"\\]|\\.)*)"/ : LOG_LINE;
   const text = pattern.exec(line)?.[1];
   return text === undefined || NOISE.test(text)
