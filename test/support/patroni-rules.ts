@@ -137,7 +137,9 @@ export const DEFECT_CASES = Object.entries<Cases>(DEFECTS).flatMap(([rule, cases
   cases.map((one) => ({ rule, ...one })),
 );
 
+// In Patroni 5, importing the validator first is a circular import.
 const PRINT_SCHEMA = `
+import patroni.postgresql
 from patroni.validator import schema
 def walk(node, path):
     node = getattr(node, 'validator', node)
