@@ -25,6 +25,7 @@ function newDirectory(...path: string[]): string {
 await bundleDependencies(newDirectory(files, 'etcd-node/node_modules'), arch);
 const [main, training] = [join(work, 'main.cjs'), join(work, 'training.cjs')];
 await bundle('./packaging/executable/main.ts', main);
+await bundle('./packaging/executable/thread.ts', join(files, 'thread.cjs'));
 
 if (runsHere) {
   await bundle('./packaging/executable/training.ts', training);

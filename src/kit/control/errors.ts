@@ -1,5 +1,10 @@
 /** The errors of the control API, by HTTP status. */
 
+import { AssertionError } from '../../base/assert.ts';
+import { ValueError } from '../../base/value-error.ts';
+import { EmbeddedOnlyError } from '../embed/embedded-only-error.ts';
+import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
+
 export const STATUSES = {
   400: 'A field, name or operation is wrong, or the member is stopped',
   401: 'The token is missing or wrong',
@@ -22,4 +27,19 @@ export class ControlError extends Error {
     super(message);
     this.status = status;
   }
+}
+
+/** Returns the response that reports an error. */
+export function refusalOf(error: unknown): { status: number; json: string } {
+  const status = statusOf(error);
+  const { message = String(error), stack = message } = Object(error) as Partial<Error>;
+  return { status, json: JSON.stringify({ error: status === 500 ? stack : message }) };
+}
+
+function statusOf(error: unknown): ControlError['status'] {
+  if (error instanceof ControlError) return error.status;
+  if (error instanceof ValueError) return 400;
+  if (error instanceof UnhitFaultError) return 422;
+  if (error instanceof EmbeddedOnlyError) return 501;
+  return [AssertionError, TypeError, RangeError].some((bug) => error instanceof bug) ? 500 : 409;
 }

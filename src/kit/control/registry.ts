@@ -8,19 +8,17 @@ import { ScopedCalls } from '../embed/calls/controls.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
 import { type Etcd, MemberHandle } from '../embed/member.ts';
 import { execute, type Objects } from '../embed/remote/operations.ts';
+import { StoreHandle } from '../embed/store-handle.ts';
 import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
 import { checkEffect } from './checks.ts';
 import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
 
-/** The default for how many stores and clusters may be open at once. */
-export const STORES_MAX = 100;
-
 /**
- * The maximum number of stores, and of links and faults per store or cluster. To make room for a
- * new fault, the registry may forget one that has affected traffic and has been cleared.
+ * The maximum number of links and faults per store or cluster. To make room for a new fault, the
+ * registry may forget one that has affected traffic and has been cleared.
  */
-type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
+export type Limits = Readonly<Record<'link' | 'fault', number>>;
 
 /** A store or cluster. */
 interface Owner {
@@ -42,19 +40,18 @@ export class Registry {
   readonly #kit: Objects['kit'];
   readonly #limits: Limits;
   readonly #entries = new Map<string, Entry>();
-  /** The number of stores and clusters, including those that are starting or closing. */
-  #stores = 0;
+  readonly #idPrefix: string;
   #lastId = 0;
   #isClosed = false;
 
-  constructor(kit: Objects['kit'], limits: Limits) {
+  constructor(kit: Objects['kit'], limits: Limits, idPrefix: string) {
+    this.#idPrefix = idPrefix;
     this.#kit = kit;
     this.#limits = limits;
   }
 
   /** Registers a cluster that was started elsewhere, and returns its path. */
   adopt(cluster: EtcdCluster): string {
-    this.#stores++;
     return this.#addOwner('cluster', cluster).path;
   }
 
@@ -88,13 +85,7 @@ export class Registry {
     this.#isClosed = true;
     const owners = new Set([...this.#entries.values()].map(({ owner }) => owner));
     this.#entries.clear();
-    const messages: string[] = [];
-    const keep = (error: unknown): void => {
-      if (!(error instanceof UnhitFaultError)) throw error;
-      messages.push(error.message);
-    };
-    await Promise.all([...owners].map(({ etcd }) => etcd.close().catch(keep)));
-    if (messages.length > 0) throw new UnhitFaultError(messages.join('\n'));
+    await closeAll([...owners].map(({ etcd }) => etcd));
   }
 
   #find(resource: Resource, id: string, member?: string): Entry {
@@ -109,15 +100,7 @@ export class Registry {
   }
 
   async #start(resource: Resource, start: () => Promise<Owner['etcd']>) {
-    if (this.#stores >= this.#limits.store) {
-      const open = `${this.#limits.store} stores and clusters are open`;
-      throw new ControlError(429, `${open}: close one, or raise --max-stores`);
-    }
-    this.#stores++;
-    const etcd = await start().catch((error: unknown) => {
-      this.#stores--;
-      throw error;
-    });
+    const etcd = await start();
     if (!this.#isClosed) return describe(this.#addOwner(resource, etcd));
     await etcd.close();
     throw new ControlError(409, 'the control API is shutting down');
@@ -165,9 +148,7 @@ export class Registry {
     // Remove the paths of a closing store's links and faults, but keep them in `owner.owned`: the
     // response lists the faults that never affected anything.
     if (isOwner) for (const { path } of owner.owned) this.#entries.delete(path);
-    await close().finally(() => {
-      if (isOwner) this.#stores--;
-    });
+    await close();
     return describe(entry);
   }
 
@@ -177,7 +158,7 @@ export class Registry {
   }
 
   #add(given: Omit<Entry, 'path'>): Entry {
-    const entry = { ...given, path: pathOf(given.resource, String(++this.#lastId)) };
+    const entry = { ...given, path: pathOf(given.resource, `${this.#idPrefix}${++this.#lastId}`) };
     this.#entries.set(entry.path, entry);
     return entry;
   }
@@ -186,6 +167,17 @@ export class Registry {
     this.#entries.delete(entry.path);
     entry.owner.owned.delete(entry);
   }
+}
+
+/** Closes all of these, and then throws one error for all their faults that have tested nothing. */
+export async function closeAll(all: readonly { close(): Promise<void> }[]): Promise<void> {
+  const messages: string[] = [];
+  const keep = (error: unknown): void => {
+    if (!(error instanceof UnhitFaultError)) throw error;
+    messages.push(error.message);
+  };
+  await Promise.all(all.map((one) => one.close().catch(keep)));
+  if (messages.length > 0) throw new UnhitFaultError(messages.join('\n'));
 }
 
 /** Fails an operation whose store was closed meanwhile, since it may be incomplete. */
@@ -240,7 +232,9 @@ function describe(entry: Entry): Record<string, unknown> {
   const ca = typeof tls === 'object' ? (tls.ca ?? null) : null;
   const unhitFaults = object === owner.etcd ? unhitFaultsOf(entry) : [];
   const message = ScopedCalls.unhitFaultsOf(owner.etcd).describe(faultOf(entry))?.message ?? null;
-  const known = { path, cause, ca, caFile, username, password, unhitFaults, message };
+  const ignoresUnhitFaults = StoreHandle.ignoresUnhitFaults(owner.etcd);
+  const verdict = { unhitFaults, ignoresUnhitFaults, message };
+  const known = { path, cause, ca, caFile, username, password, ...verdict };
   const names = must(DESCRIPTIONS[resource].required, 'a description has fields');
   return Object.fromEntries(
     names.map((name) => [name, Reflect.get(name in known ? known : object, name)]),

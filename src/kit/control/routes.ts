@@ -69,6 +69,7 @@ const unhitFaults = about(
   { type: 'array', items: FAULT },
   'the faults that have tested nothing; a skipped outage has the path of its store or cluster',
 );
+const ignoresUnhitFaults = about(BOOLEAN, "whether the option unhitFaults is 'ignore'");
 const program = optional('the etcd program that the members run; null for the embedded server');
 const orderSeed: Schema = {
   type: ['integer', 'null'],
@@ -84,13 +85,14 @@ function withOutage(properties: Record<string, Schema>): Schema {
 
 /** The response schema of each resource. */
 export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
-  store: withOutage({ ...ENDPOINT, program, orderSeed, unhitFaults }),
+  store: withOutage({ ...ENDPOINT, program, orderSeed, unhitFaults, ignoresUnhitFaults }),
   cluster: withOutage({
     ...ENDPOINT,
     names: about(TEXTS, 'the names of all members'),
     program,
     orderSeed,
     unhitFaults,
+    ignoresUnhitFaults,
   }),
   member: withOutage({
     ...ENDPOINT,

@@ -4,18 +4,16 @@ import { randomBytes, timingSafeEqual } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { AssertionError } from '../../base/assert.ts';
 import { ValueError } from '../../base/value-error.ts';
 import { after, systemClock } from '../../platform/clock.ts';
-import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
-import { EmbeddedOnlyError } from '../embed/embedded-only-error.ts';
-import { startEtcd } from '../embed/member.ts';
-import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
-import { ControlError } from './errors.ts';
+import type { ClusterOptions, EtcdCluster } from '../embed/cluster.ts';
+import { ControlError, refusalOf } from './errors.ts';
+import { type Response, responseOf } from './lane.ts';
+import { Lanes, STORES_MAX } from './lanes.ts';
 import { OPENAPI_PATH, openApi } from './openapi.ts';
 import { PROCESS_ROUTES, ProcessState } from './process-routes.ts';
-import { Registry, STORES_MAX } from './registry.ts';
 import { findRoute } from './routes.ts';
+import type { StartThread } from './thread-lane.ts';
 import { dropNulls, validate } from './validate.ts';
 
 export interface ControlOptions {
@@ -26,6 +24,8 @@ export interface ControlOptions {
   readonly token?: string | undefined;
   readonly storesMax?: number | undefined;
   readonly faultsMax?: number;
+  /** Starts a thread for further stores. Without it, they all run in this one. */
+  readonly startThread?: StartThread;
 }
 
 interface Control extends AsyncDisposable {
@@ -35,7 +35,6 @@ interface Control extends AsyncDisposable {
   adopt(cluster: EtcdCluster): string;
 }
 
-const FIXED = { memory: true, keepLog: true } as const;
 const LINKS_MAX = 100;
 const FAULTS_MAX = 1000;
 const CONNECTIONS_MAX = 1000;
@@ -47,22 +46,19 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
   const { defaults = {}, port = 0, storesMax = STORES_MAX, faultsMax = FAULTS_MAX } = options;
   const { host = '127.0.0.1' } = defaults;
   const token = options.token ?? randomBytes(24).toString('hex');
-  const registry = new Registry(
-    {
-      startEtcd: (own) => startEtcd({ ...defaults, ...own, ...FIXED }),
-      startCluster: (size, own) => startCluster(size, { ...defaults, ...own, ...FIXED }),
-    },
-    { store: storesMax, link: LINKS_MAX, fault: faultsMax },
-  );
+  const limits = { link: LINKS_MAX, fault: faultsMax };
+  const lanes = new Lanes({ defaults, limits, storesMax, startThread: options.startThread });
   // Idle connections never time out, because a request that raced with the timeout would fail, and
   // could not safely be retried.
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     const late = new ControlError(504, `no result after ${RESPONSE_SECONDS_MAX} s`);
-    const stop = after(systemClock, RESPONSE_SECONDS_MAX * 1000, () => refuse(response, late));
+    const stop = after(systemClock, RESPONSE_SECONDS_MAX * 1000, () =>
+      respond(response, refusalOf(late)),
+    );
     response.once('close', stop);
-    handle(request, registry, state, token)
-      .then((body) => respond(response, 200, body))
-      .catch((error: unknown) => refuse(response, error));
+    void handle(request, lanes, state, token)
+      .catch(refusalOf)
+      .then((result) => respond(response, result));
   });
   server.maxConnections = CONNECTIONS_MAX;
   await once(server.listen(port, host), 'listening');
@@ -72,33 +68,33 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
   return {
     url: `http://${defaults.advertiseHost ?? host}:${(server.address() as AddressInfo).port}`,
     token,
-    adopt: (cluster) => registry.adopt(cluster),
+    adopt: (cluster) => lanes.adopt(cluster),
     async [Symbol.asyncDispose]() {
       state[Symbol.dispose]();
       server.close().closeAllConnections();
-      await registry.close();
+      await lanes.close();
     },
   };
 }
 
 async function handle(
   request: IncomingMessage,
-  registry: Registry,
+  lanes: Lanes,
   state: ProcessState,
   token: string,
-) {
+): Promise<Response> {
   checkCaller(request, token);
   const { method = '', url = '' } = request;
   if (url.includes('?')) throw new ValueError(`${url} has a query: send fields as a JSON body`);
-  if (method === 'GET' && url === OPENAPI_PATH) return openApi();
+  if (method === 'GET' && url === OPENAPI_PATH) return responseOf(openApi());
   const own = PROCESS_ROUTES.find(({ name }) => url === `/${name}`);
-  if (own?.method === method) return state[own.name]();
+  if (own?.method === method) return responseOf(state[own.name]());
   if (own !== undefined) throw new ControlError(405, `${url} takes ${own.method}, not ${method}`);
-  const [route, ...names] = findRoute(method, url);
+  const [route, id = ''] = findRoute(method, url);
   const body = await readJson(request, BODY_BYTES_MAX[route.resource === null ? 'start' : 'other']);
   dropNulls(route.request, body);
   validate(route.request, body);
-  return registry.call(route, names, body as Record<string, unknown>);
+  return lanes.call(route, id, { method, url, body: body as Record<string, unknown> });
 }
 
 /**
@@ -136,24 +132,9 @@ async function readJson(request: IncomingMessage, bytesMax: number): Promise<unk
   }
 }
 
-function refuse(response: ServerResponse, error: unknown): void {
-  const status = statusOf(error);
-  const { message = String(error), stack = message } = Object(error) as Partial<Error>;
-  respond(response, status, { error: status === 500 ? stack : message });
-}
-
-function statusOf(error: unknown): ControlError['status'] {
-  if (error instanceof ControlError) return error.status;
-  if (error instanceof ValueError) return 400;
-  if (error instanceof UnhitFaultError) return 422;
-  if (error instanceof EmbeddedOnlyError) return 501;
-  return [AssertionError, TypeError, RangeError].some((bug) => error instanceof bug) ? 500 : 409;
-}
-
-function respond(response: ServerResponse, status: number, body: object): void {
+function respond(response: ServerResponse, { status, json }: Response): void {
   if (response.headersSent) return;
-  const text = `${JSON.stringify(body)}\n`;
   response.statusCode = status;
   if (status === 401) response.setHeader('WWW-Authenticate', 'Bearer');
-  response.setHeader('Content-Type', 'application/json').end(text);
+  response.setHeader('Content-Type', 'application/json').end(`${json}\n`);
 }

@@ -1,9 +1,12 @@
 /** Defines the common flags of `run` and `serve`, and starts their temporary cluster. */
 
+import { getAsset, isSea } from 'node:sea';
+import { Worker } from 'node:worker_threads';
 import { programName } from '../../base/program-name.ts';
 import { parsePortRange } from '../../config/port-range.ts';
-import { stdio } from '../../platform/stdio.ts';
-import { STORES_MAX } from '../control/registry.ts';
+import type { LaneOptions } from '../control/lane.ts';
+import { STORES_MAX } from '../control/lanes.ts';
+import { onFatal } from '../control/thread-lane.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
 import { VERDICTS } from '../embed/options.ts';
 import { UnhitFaultError } from '../embed/unhit-fault-error.ts';
@@ -168,7 +171,7 @@ export async function withCluster(
   try {
     await using cluster = await startAt(clientPort, members, defaults);
     const server = control ? await import('../control/server.ts') : null;
-    await using api = await server?.startControl({ defaults, port, token, storesMax });
+    await using api = await server?.startControl({ defaults, port, token, storesMax, startThread });
     const reached = api ? { url: api.url, token: api.token, path: api.adopt(cluster) } : null;
     code = await use(variablesOf(cluster, reached, { env, omitted }), cluster);
   } catch (error) {
@@ -200,7 +203,11 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
   return { ...own, 'control-port': port, ports: `${first + 1}-${last}` };
 }
 
-/** Prints a member's fatal error without exiting, so that other tests' stores keep running. */
-function onFatal(error: unknown): void {
-  stdio.err(`${programName()}: a member has stopped: ${error}\n`);
+/** Runs `serve` in a thread, where it takes its stores from the control API of this one. */
+function startThread(workerData: LaneOptions): Worker {
+  const options = { workerData, argv: ['serve'] };
+  if (!isSea()) return new Worker(new URL('./etcd.cjs', import.meta.url), options);
+  // A thread of the single executable has to mount the program's files first.
+  const execArgv = ['--experimental-vfs', '--no-warnings'];
+  return new Worker(getAsset('thread.cjs', 'utf8'), { ...options, execArgv, eval: true });
 }

@@ -2,18 +2,29 @@
 
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
+import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
 import { parsePortRange } from '../../config/port-range.ts';
 import { splitUrl } from '../../config/url.ts';
 import { ListenError } from '../../server/front/listener.ts';
 import { isReservable, type Reservation, reservePort } from './port-reservation.ts';
 
-/** Reserved ports. A stopped member keeps its port, although the OS sees it as free. */
-const taken = new Set<number>();
+const TAKEN_PORTS = 'etcd-node taken ports';
 /**
- * The offset in the port range at which the next search starts. It rotates, so that a new store
- * does not reuse the port of one just closed, whose clients may still be reconnecting.
+ * The index of the offset in the port range at which the next search starts. It rotates, so that a
+ * new store does not reuse the port of one just closed, whose clients may still be reconnecting.
  */
-let turn = 0;
+const TURN = 0;
+
+/**
+ * Has 1 at each reserved port, for this thread and those that it starts later. A stopped member
+ * keeps its port, although the OS sees it as free.
+ */
+export function takenPorts(): Uint16Array {
+  const known = getEnvironmentData(TAKEN_PORTS) as Uint16Array | undefined;
+  const taken = known ?? new Uint16Array(new SharedArrayBuffer(2 * 65_536));
+  setEnvironmentData(TAKEN_PORTS, taken);
+  return taken;
+}
 
 /** Returns `url` with its host replaced. The URL of a Unix socket is unchanged. */
 export function advertised(url: string, host: string | undefined): string {
@@ -37,16 +48,16 @@ export class Ports {
     if (this.#range === undefined) return 0;
     const [first, last] = parsePortRange(this.#range);
     const count = last - first + 1;
-    const start = turn++;
+    const taken = takenPorts();
+    const start = Atomics.add(taken, TURN, 1);
     for (let i = 0; i < count; i++) {
       const port = first + ((start + i) % count);
-      if (taken.has(port)) continue;
-      taken.add(port);
+      if (Atomics.exchange(taken, port, 1) === 1) continue;
       if (!(await isInUse(port, this.#host))) {
         this.#own.push(port);
         return port;
       }
-      taken.delete(port);
+      Atomics.store(taken, port, 0);
     }
     throw new ListenError(
       `all ports of ${this.#range} are in use: close a store or link, or widen the range`,
@@ -87,7 +98,7 @@ export class Ports {
 
   release(): void {
     for (const reservation of this.#reservations.splice(0)) reservation.release();
-    for (const port of this.#own.splice(0)) taken.delete(port);
+    for (const port of this.#own.splice(0)) Atomics.store(takenPorts(), port, 0);
   }
 }
 

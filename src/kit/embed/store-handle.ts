@@ -40,6 +40,11 @@ export abstract class StoreHandle extends ScopedCalls {
     return this.#group.orderSeed;
   }
 
+  /** Whether closing `store` overlooks its faults that have tested nothing. */
+  static ignoresUnhitFaults(store: object): boolean {
+    return #group in store && store.#group.plan.kit.unhitFaults === 'ignore';
+  }
+
   get program(): string | null {
     return this.#group.plan.program;
   }

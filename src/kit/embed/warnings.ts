@@ -3,9 +3,19 @@
 import { isMainThread } from 'node:worker_threads';
 import { STDERR, standardQueue } from '../../log/streams.ts';
 
+type Warn = (code: string, text: string) => void;
+
+let relay: Warn | undefined;
+
+/** From now on, passes the warnings of this thread to `send`. */
+export function relayWarnings(send: Warn): void {
+  relay = send;
+}
+
 /** Emits a warning. A worker thread writes to stderr itself, as the main thread may be blocked. */
 export function warn(code: string, text: string): void {
-  if (isMainThread) process.emitWarning(text, { code });
+  if (relay !== undefined) relay(code, text);
+  else if (isMainThread) process.emitWarning(text, { code });
   else standardQueue(STDERR).write(Buffer.from(`[${code}] Warning: ${text}\n`), () => undefined);
 }
 

@@ -1,5 +1,6 @@
 /** `startEtcdInThread`: a member that keeps responding while the test's own thread is blocked. */
 
+import { Worker } from 'node:worker_threads';
 import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import type { ConnectOptions } from '../../../client/transport/connection.ts';
@@ -166,7 +167,9 @@ export async function startEtcdInThread(options: ThreadOptions = {}): Promise<Et
   if (kit.clientTime === 'manual') {
     throw new ValueError("clientTime: 'manual' does not work across threads: use startEtcd");
   }
-  const thread = new ThreadChannel();
+  // `execArgv` is empty, so that the worker does not inherit the test's flags, such as loaders.
+  const worker = new Worker(new URL('./thread.cjs', import.meta.url), { execArgv: [] });
+  const thread = new ThreadChannel(worker);
   // The thread plans the options again, and takes only the kit's names for these settings.
   const { extBehaveAs: _, extOrderSeed: orderSeed = 0, logger: __, ...others } = settings;
   const given = { ...others, ...kit, orderSeed, memory: isInMemory, program: program ?? '' };

@@ -1,6 +1,6 @@
 /** Calls the methods of objects that live in a worker thread, by messages. */
 
-import { Worker } from 'node:worker_threads';
+import type { Worker } from 'node:worker_threads';
 import { ValueError } from '../../../base/value-error.ts';
 import { keepingAlive } from '../../../platform/clock.ts';
 import { errorFrom, type SentError } from './thread-errors.ts';
@@ -21,14 +21,14 @@ export interface ThreadResponse {
 
 /** Owns the worker thread, which keeps the process alive only while a call is pending. */
 export class ThreadChannel {
-  // `execArgv` is empty, so that the worker does not inherit the test's flags, such as loaders.
-  readonly #worker = new Worker(new URL('./thread.cjs', import.meta.url), { execArgv: [] });
+  readonly #worker: Worker;
   readonly #waiting = new Map<number, (response: ThreadResponse | null) => void>();
   #lastId = 0;
   #users = 0;
   #ended: Error | null = null;
 
-  constructor() {
+  constructor(worker: Worker) {
+    this.#worker = worker;
     const end = (error: Error): void => {
       this.#ended ??= error;
       for (const settle of this.#waiting.values()) settle(null);

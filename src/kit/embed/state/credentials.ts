@@ -2,6 +2,7 @@
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
 import { ValueError } from '../../../base/value-error.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import { ClientError } from '../../../client/errors.ts';
@@ -73,17 +74,25 @@ export interface Certificate {
   readonly files: { readonly certFile: string; readonly keyFile: string };
 }
 
-/** Caches one certificate per host, so that a client that trusts a member also trusts its forks. */
-const pairs = new Map<string, PemPair & { readonly ca: string }>();
+type Issued = PemPair & { readonly ca: string };
 
-export function writeCertificate(dir: string, host = '127.0.0.1'): Certificate {
-  let pair = pairs.get(host);
-  if (pair === undefined) {
-    const authority = makeAuthority('etcd-node-ca', 10, systemClock.now());
-    const names = [...new Set(['localhost', '127.0.0.1', '::1', host])];
-    pair = { ...authority.issue('etcd-node', names), ca: authority.cert };
-    pairs.set(host, pair);
-  }
+/**
+ * Returns one certificate per host, for this thread and those that it starts later, so that a client
+ * that trusts a member also trusts its forks.
+ */
+export function certificateFor(host = '127.0.0.1'): Issued {
+  const key = `etcd-node certificate for ${host}`;
+  const known = getEnvironmentData(key) as Issued | undefined;
+  if (known !== undefined) return known;
+  const authority = makeAuthority('etcd-node-ca', 10, systemClock.now());
+  const names = [...new Set(['localhost', '127.0.0.1', '::1', host])];
+  const pair = { ...authority.issue('etcd-node', names), ca: authority.cert };
+  setEnvironmentData(key, pair);
+  return pair;
+}
+
+export function writeCertificate(dir: string, host?: string): Certificate {
+  const pair = certificateFor(host);
   const caFile = join(dir, 'ca.pem');
   const files = { certFile: join(dir, 'cert.pem'), keyFile: join(dir, 'key.pem') };
   writeFileSync(caFile, pair.ca);
