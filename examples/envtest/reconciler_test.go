@@ -70,10 +70,11 @@ func listAfterRewind(t *testing.T, kube Kube) {
 func lostResponse(t *testing.T, kube Kube) {
 	c := createNamespace(t, kube)
 	createConfigMap(t, c, "settings")
-	kube.Store.Inject(t, "fail", Fields{
+	fault := kube.Store.Inject(t, "fail", Fields{
 		"method": "txn", "prefix": "/registry/configmaps/shop/",
 		"isCarriedOut": true, "message": "the response was lost",
 	})
+	defer fault.Clear(t)
 	events := startReconciler(t, kube)
 	events.await(t, "the response was lost")
 	events.await(t, "reconciled settings: <nil>")
@@ -89,6 +90,7 @@ func compactedWatch(t *testing.T, kube Kube) {
 
 	// The backup disappears while the API server cannot watch, and the event is compacted away.
 	outage := kube.Link.Inject(t, "cut", nil)
+	defer outage.Clear(t)
 	removeBackup()
 	kube.Compact(t)
 	outage.Call(t, "clear", nil)

@@ -68,6 +68,7 @@ func TestWriteSurvivesCrashOfLeader(t *testing.T) {
 	put(t, client, "job", "done")
 	old := cluster.Leader(t)
 	cluster.Crash(t, old.Name)
+	defer cluster.Heal(t)
 	// This waits until the election is over.
 	if cluster.Leader(t).Name == old.Name {
 		t.Fatal("the crashed member still leads")
@@ -80,6 +81,7 @@ func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 	store := etcdtest.StartStore(t, etcdtest.Options{})
 	client := connect(t, store)
 	fault := store.Fail(t, etcdtest.CallFault{Method: "put", IsCarriedOut: true})
+	defer store.Heal(t)
 	if _, err := client.Put(t.Context(), "owner", "me"); status.Code(err) != codes.Unavailable {
 		t.Fatalf("got %v, want Unavailable", err)
 	}
@@ -97,6 +99,7 @@ func TestWatchResumesAfterItsLastEvent(t *testing.T) {
 	seen := put(t, client, "config", "1")
 	<-responses
 	store.Fail(t, etcdtest.CallFault{Method: "watch", Key: "config"})
+	defer store.Heal(t)
 	again := store.Call(t, "waitForCall", etcdtest.Fields{"method": "watch", "count": 2}).Awaited
 	if again.RequestedRevision != seen+1 {
 		t.Fatalf("resumed at revision %d, want %d", again.RequestedRevision, seen+1)
@@ -114,6 +117,7 @@ func TestWatchResumesAcrossCompaction(t *testing.T) {
 	}
 
 	cut := link.Cut(t)
+	defer store.Heal(t)
 	put(t, writer, "config", "2")
 	_, err := writer.Compact(t.Context(), put(t, writer, "config", "3"))
 	check(t, err)
