@@ -42,8 +42,9 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
         mangle: false,
         codegen: { asciiOnly: true, removeWhitespace: false },
       },
-      sourcemap: true,
-      sourcemapExcludeSources: true, // The package includes src/.
+      // The programs' maps let a log name the source files. Those of the library would add 5 MB.
+      sourcemap: !/^(index|vitest)/.test(name),
+      sourcemapExcludeSources: true,
     },
   } satisfies RolldownOptions;
 }

@@ -6,8 +6,10 @@ import { SERVICES, type Service } from '../test/kit/services.ts';
 import { REFERENCE_VERSION, referenceProgram } from '../test/support/go-programs.mjs';
 import { freeAddresses } from '../test/support/member-flags.ts';
 import { ProcessCluster } from '../test/support/process-cluster.ts';
+import { SUITE_TESTS, secondsOfSuite } from './kit-suite.ts';
 
 const ROUNDS = 3;
+const SUITE_ROUNDS = 5;
 const PUTS = 1000;
 const EVENTS = 300;
 const LATE_MS = 20;
@@ -149,6 +151,14 @@ const lines = [
   "| | The default | `behaveAs: 'etcd-node'` | etcd |",
   '|---|---|---|---|',
   ...(await costs()),
+  '',
+  '## A parallel Go suite',
+  '',
+  `Each test starts a store, writes ten values, and reads them through a watch. As many run at a time as there are cores. Go's etcd does not sync here, and has an election timeout of 50 ms. Each cell has the range of ${SUITE_ROUNDS} rounds.`,
+  '',
+  "| | The kit | etcd's `embed` package | A process of etcd for each test |",
+  '|---|---|---|---|',
+  `| ${SUITE_TESTS} tests, in seconds | ${(await secondsOfSuite(go, SUITE_ROUNDS)).map(rangeOf).join(' | ')} |`,
   '',
   '## Wrong and right services',
   '',

@@ -29,7 +29,6 @@ export function esmEntries(entries: readonly string[]): Plugin {
   return {
     name: 'esm-entries',
     resolveId: (id) => (id === LOCATION ? { id, external: true } : null),
-    // No line moves, so the source map is kept.
     renderChunk: (code) => ({ code: code.replace(REQUIRE_BUILTIN, LOAD_BUILTIN), map: null }),
     generateBundle(_, bundle) {
       this.emitFile({ type: 'asset', fileName: LOCATION.slice(2), source: LOCATION_SOURCE });

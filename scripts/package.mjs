@@ -1,11 +1,13 @@
-// Makes the files of a release from the current build, and prints their paths: the tarball, a
-// wheel, archives like etcd's, a deb, an RPM, an SBOM and SHA256SUMS. pip downloads the build
+// Makes the files of a release from the current build, and prints their paths: the tarball,
+// wheels, archives like etcd's, a deb, an RPM, an SBOM and SHA256SUMS. pip downloads the build
 // backend, and npm the Node that packaging/node.json names.
 //   --out DIR     where they go (default: packages)
-//   --only KIND   only this one of tarball, wheel, archive, deb, rpm and sbom; may be repeated
-//   --arch NAME   only the archive for x64 or arm64; may be repeated
+//   --only KIND   only this one of tarball, wheel, linux-wheel, archive, deb, rpm and sbom; may be
+//                 repeated
+//   --arch NAME   only the archive and the Linux wheel for x64 or arm64; may be repeated
 //   --node NODE   embed another Node: a version, or the directory of an unpacked release. With
-//                 `host`, the deb and the RPM need the host's nodejs, and no archive is made
+//                 `host`, the deb and the RPM need the host's nodejs, and no archive or Linux wheel
+//                 is made
 //   --stage DIR   only lay out the files of a package for the host's Node, as the image has them
 
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -47,7 +49,8 @@ const NOT_NEEDED = /\.(cc|gyp|h|md|d\.[cm]?ts|map)$|^(deps|docs|test|benchmarks)
 /** The files of dist that only `import 'etcd-node'` needs. */
 const LIBRARY = /^(index|thread|jest|node-test|vitest)\b|^(cjs|esm|licenses\.txt)$/;
 const PIP = [process.platform === 'win32' ? 'python' : 'python3', '-m', 'pip'];
-const TOOLS = { wheel: PIP, deb: ['dpkg-deb'], rpm: ['rpmbuild'] };
+const TOOLS = { wheel: PIP, 'linux-wheel': PIP, deb: ['dpkg-deb'], rpm: ['rpmbuild'] };
+const WHEEL_BYTES_MAX = 100_000_000;
 const PROGRAMS = ['etcd', 'etcdctl', 'etcdutl'];
 /** The build of the single executable runs the Node that it embeds. */
 const RUNS_NODE = process.platform === 'linux' && ARCHES.includes(process.arch);
@@ -81,7 +84,9 @@ function release(out, only) {
     stageService(embedsNode ? executableFor(process.arch) : null, join(work, kind));
   const makers = {
     tarball: () => writeTarball(out),
-    wheel: () => buildWheel(work, out),
+    wheel: () => buildWheel(stageWheel(join(work, 'wheel'), stageScriptServer), out),
+    'linux-wheel': () =>
+      options.arch.map((arch) => buildLinuxWheel(executableFor(arch), arch, work, out)),
     archive: () => options.arch.map((arch) => buildArchive(executableFor(arch), arch, work, out)),
     deb: () => buildDeb(staged('deb'), out),
     rpm: () => buildRpm(staged('rpm'), work, out),
@@ -115,8 +120,8 @@ function once(make) {
 
 /** @type {(kind: string) => boolean} */
 function hasTool(kind) {
-  if (kind === 'archive' && !embedsNode) {
-    console.error(`no archive is made: that needs ${ARCHIVE_NEEDS}`);
+  if (['archive', 'linux-wheel'].includes(kind) && !embedsNode) {
+    console.error(`no ${kind} is made: that needs ${ARCHIVE_NEEDS}`);
     return false;
   }
   if (TOOLS[kind] === undefined) return true;
@@ -185,7 +190,7 @@ function stageDependencies(lib, filter) {
  * @type {(arch: string, work: string) => string}
  */
 function buildExecutable(arch, work) {
-  if (!embedsNode) throw new Error(`the archive needs ${ARCHIVE_NEEDS}`);
+  if (!embedsNode) throw new Error(`the archive and the Linux wheel need ${ARCHIVE_NEEDS}`);
   const directory = join(work, `executable-${arch}`);
   const output = join(directory, 'etcd');
   stagePrograms(join(directory, 'files/etcd-node'));
@@ -315,11 +320,11 @@ function filled(name, texts) {
 }
 
 /**
- * The pytest plugin with the programs inside, and their native modules for every platform.
- * @type {(work: string, out: string) => string}
+ * Lays out the pytest plugin's project in `root`, and returns its directory. `stageServer` adds the
+ * programs and their licences.
+ * @type {(root: string, stageServer: (server: string, project: string) => void) => string}
  */
-function buildWheel(work, out) {
-  const root = join(work, 'wheel');
+function stageWheel(root, stageServer) {
   const project = join(root, 'fixtures/python');
   for (const path of ['package.json', 'fixtures/python/pytest_etcd_node']) {
     put(join(ROOT, path), join(root, path));
@@ -327,11 +332,40 @@ function buildWheel(work, out) {
   const settings = fs.readFileSync(join(ROOT, 'fixtures/python/pyproject.toml'), 'utf8');
   write(join(project, 'pyproject.toml'), `${settings}\n${filled('wheel.toml', {})}`);
   put(join(ROOT, 'LICENSE'), join(project, 'LICENSE'));
+  stageServer(join(project, 'pytest_etcd_node/server'), project);
+  return project;
+}
+
+/** The programs for the host's Node, with their native modules for every platform. */
+function stageScriptServer(server, project) {
   put(join(ROOT, 'dist/licenses.txt'), join(project, 'LICENSES-bundled.txt'));
-  const server = join(project, 'pytest_etcd_node/server');
   stagePrograms(server);
   stageDependencies(server, isNeeded);
-  const built = join(root, 'built');
+}
+
+/**
+ * The wheel that needs no Node. A wheel cannot hold links, so the plugin names the program to run.
+ * @type {(executable: string, arch: string, work: string, out: string) => string}
+ */
+function buildLinuxWheel(executable, arch, work, out) {
+  const project = stageWheel(join(work, `wheel-${arch}`), (server, top) => {
+    put(executable, join(server, 'etcd-node'));
+    fs.chmodSync(join(server, 'etcd-node'), 0o755);
+    put(nodeFor(arch).license, join(top, 'LICENSE-node'));
+    write(join(top, 'LICENSES-bundled.txt'), licensesOf(loaded));
+  });
+  put(join(PACKAGING, 'wheel-tag.py'), join(project, 'hatch_build.py'));
+  // Node needs glibc 2.28.
+  const hook = `[tool.hatch.build.hooks.custom]\ntag = "py3-none-manylinux_2_28_${RPM_ARCH[arch]}"\n`;
+  fs.appendFileSync(join(project, 'pyproject.toml'), hook);
+  const path = buildWheel(project, out);
+  if (fs.statSync(path).size > WHEEL_BYTES_MAX) throw new Error(`${path} is too large for PyPI`);
+  return path;
+}
+
+/** @type {(project: string, out: string) => string} */
+function buildWheel(project, out) {
+  const built = join(project, '../built');
   // An older Python than the plugin needs can still build it.
   const flags = ['--no-deps', '--ignore-requires-python', '--wheel-dir', built];
   quietly(PIP[0], [...PIP.slice(1), 'wheel', ...flags, project]);

@@ -87,7 +87,7 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: sudo apt-get update && sudo apt-get install -y rpm
       # Naming each kind makes a missing tool an error.
-      - run: npm ci && npm run package -- --only tarball --only wheel --only archive --only deb --only rpm --only sbom
+      - run: npm ci && npm run package -- --only tarball --only wheel --only linux-wheel --only archive --only deb --only rpm --only sbom
       - name: Create the release, with all files and SHA256SUMS
         run: gh release create "$GITHUB_REF_NAME" packages/* --verify-tag --notes "See the [changelog]($CHANGELOG)."
         env:

@@ -1,5 +1,5 @@
 // Every documented example of a cluster passes with each member as its first leader.
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { makeLeader } from '../support/first-leader.ts';
@@ -44,8 +44,10 @@ it('the scan of the docs finds more than eight examples, including the test file
   expect(examples.map(({ text }) => text)).toContain(read('examples/embedded/registry.test.js'));
 });
 
+// Go has no hook at the end of a test's body, so its examples defer Heal.
 it('no example of the manual makes up for a default, or heals by hand', () => {
-  const crutch = /behaveAs: '3.7'|"3\.7"|--behave-as.3\.7|time="real"|\.[hH]eal\(|\/heal\b/;
+  const crutch =
+    /behaveAs: '3.7'|"3\.7"|--behave-as.3\.7|time="real"|(?<!defer \w+)\.[hH]eal\(|\/heal\b/;
   const blocks = pages
     .filter((page) => page.endsWith('.md'))
     .flatMap((page) => blocksOf(read(page)));
@@ -145,4 +147,21 @@ describe('the first page on testing', () => {
     expect(failed, output).toHaveLength(1);
     expect(output).toContain('the service does not report');
   });
+});
+
+it.each([JEST, VITEST])("the manual's globalSetup gives a run of %s its store", async (runner) => {
+  const test = `import { test } from 'node:test';
+test('reaches the store', async () => {
+  const response = await fetch(process.env.ETCD_ENDPOINTS + '/health');
+  if (!response.ok) throw new Error('it is not healthy');
+});`;
+  await using project = await runnerProject(runner, { 'a.test.js': test });
+  const save = (name: string, text: string) => writeFileSync(join(project.cwd, name), text);
+  const globalSetup = './etcd-setup.mjs';
+  save(globalSetup, firstCode(read('docs/testing/existing-suites.md'), 'js', {}));
+  if (runner === JEST)
+    save('package.json', JSON.stringify({ jest: { transform: {}, globalSetup } }));
+  else save('vitest.config.js', `export default ${JSON.stringify({ test: { globalSetup } })};`);
+  const { code, passed, output } = await project.run();
+  expect([code, passed], output).toEqual([0, ['reaches the store']]);
 });

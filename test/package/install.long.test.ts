@@ -64,6 +64,8 @@ it('SHA256SUMS lists every built file', async () => {
   expect((await machine.sh('cd /tmp; sha256sum --check SHA256SUMS')).split('\n')).toEqual([
     `etcd-node-${version}.tgz: OK`,
     `pytest_etcd_node-${version}-py3-none-any.whl: OK`,
+    `pytest_etcd_node-${version}-py3-none-manylinux_2_28_x86_64.whl: OK`,
+    `pytest_etcd_node-${version}-py3-none-manylinux_2_28_aarch64.whl: OK`,
     'etcd-v3.7.5-linux-amd64.tar.gz: OK',
     'etcd-v3.7.5-linux-arm64.tar.gz: OK',
     expect.stringMatching(/^etcd_.*\.deb: OK$/),

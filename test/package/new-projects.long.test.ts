@@ -10,7 +10,7 @@ import { run } from './installation.ts';
 const page = await readFile('docs/testing/other-languages.md', 'utf8');
 const root = await mkdtemp(join(tmpdir(), 'etcd-new-projects-'));
 beforeAll(async () => {
-  const only = ['--only=wheel', '--only=archive', `--arch=${process.arch}`];
+  const only = ['--only=wheel', '--only=linux-wheel', '--only=archive', `--arch=${process.arch}`];
   await run(['node', 'scripts/package.mjs', '--out', root, ...only], process.cwd());
 }, 600_000);
 afterAll(() => rm(root, { recursive: true }));
@@ -33,7 +33,8 @@ const failure = (stream: 'stdout' | 'stderr', text: string) => ({
 describe('a Python project', () => {
   const project = join(root, 'my python');
   const test = firstCode(page, 'python', {});
-  const withoutNode = (script: string) => shell(`PATH="$PWD/.venv/bin"\n${script}`, project);
+  const withoutNode = (script: string, venv = '.venv') =>
+    shell(`PATH="$PWD/${venv}/bin"\n${script}`, project);
 
   it('set up with the documented commands passes a correct test and fails a wrong one', async () => {
     await mkdir(project);
@@ -46,7 +47,7 @@ describe('a Python project', () => {
 
   it('can install and use the plugin without upgrading from pytest 7', async () => {
     const script = `python3 -m venv .old; .old/bin/pip install -q pytest==7.3.2
-      .old/bin/pip install -q /path/to/*.whl; .old/bin/pytest`;
+      .old/bin/pip install -q /path/to/*-any.whl; .old/bin/pytest`;
     expect(await shell(script, project)).toMatch(/pytest-7\.3\.2.*1 passed/s);
     const suite = `-p pytester -p no:cacheprovider '${resolve('fixtures/python/tests')}'`;
     const server = `ETCD_NODE_CMD="'$PWD/.old/bin/etcd-node'"`;
@@ -55,23 +56,49 @@ describe('a Python project', () => {
     );
   });
 
-  it('can run etcd-node, etcdctl and etcdutl from its virtual environment', async () => {
-    const active = (script: string) => shell(`. .venv/bin/activate\n${script}`, project);
+  it.each(['.venv', '.old'])('can run etcd-node, etcdctl and etcdutl from %s', async (venv) => {
+    const active = (script: string) =>
+      venv === '.venv' ? withoutNode(script) : shell(`. ${venv}/bin/activate\n${script}`, project);
     expect(await active('etcdctl version')).toContain('3.7.5');
-    await active('etcd-node run --auth --data-dir data -- etcdctl snapshot save a.db');
+    await active(`etcd-node run --auth --data-dir data${venv} -- etcdctl snapshot save a.db`);
     expect(await active('etcdutl snapshot status a.db -w json')).toContain('"totalKey":0');
     expect(await active('etcd-node go-package')).toContain('etcdtest.go');
-    await expect(active('etcd-node run -- sh -c "exit 7"')).rejects.toMatchObject({ code: 7 });
+    await expect(active('etcd-node run -- /bin/sh -c "exit 7"')).rejects.toMatchObject({ code: 7 });
   });
 
-  it('reports a missing or old Node, and passes once a supported one is on the PATH', async () => {
+  it('runs parallel stores in the threads of the executable', async () => {
+    const parallel = `def test_threads(etcd_control):
+      etcd_control.store()
+      other = etcd_control.store(auth=True, tls=True)
+      other.put("a", "1")
+      assert (other.path, other.dump()) == ("/stores/1-1", {"a": "1"})`;
+    await writeFile(join(project, 'parallel.py'), parallel);
+    expect(await withoutNode('pytest parallel.py')).toContain('1 passed');
+  });
+
+  it('gets the wheel with the executable from a directory, and the other one on macOS', async () => {
+    const pick = '.venv/bin/pip download --no-deps --no-index -f /path/to pytest-etcd-node';
+    expect(await shell(pick, project)).toMatch(/Saved .*manylinux_2_28/);
+    expect(await shell(`${pick} --platform macosx_14_0_arm64`, project)).toMatch(/Saved .*-any/);
+  });
+
+  it('names the package that has libatomic, if that library cannot be loaded', async () => {
+    await mkdir(join(project, 'broken'));
+    await writeFile(join(project, 'broken/libatomic.so.1'), '');
+    await expect(withoutNode('LD_LIBRARY_PATH=broken etcdctl version')).rejects.toMatchObject(
+      failure('stderr', 'apt-get install libatomic1'),
+    );
+  });
+
+  it("with the wheel for the host's Node reports a missing or old one", async () => {
+    const old = (script: string) => withoutNode(script, '.old');
     const missing = 'none is on the PATH. Install it from';
-    await expect(withoutNode('etcdctl version')).rejects.toMatchObject(failure('stderr', missing));
-    await expect(withoutNode('pytest')).rejects.toMatchObject(failure('stdout', missing));
-    await writeFile(join(project, '.venv/bin/node'), '#!/bin/sh\necho v18.20.4', { mode: 0o755 });
-    await expect(withoutNode('etcdutl')).rejects.toMatchObject(failure('stderr', 'is v18.20.4'));
-    await shell(`ln -sf '${process.execPath}' .venv/bin/node`, project);
-    expect(await withoutNode('pytest')).toContain('1 passed');
+    await expect(old('etcdctl version')).rejects.toMatchObject(failure('stderr', missing));
+    await expect(old('pytest')).rejects.toMatchObject(failure('stdout', missing));
+    await writeFile(join(project, '.old/bin/node'), '#!/bin/sh\necho v18.20.4', { mode: 0o755 });
+    await expect(old('etcdutl')).rejects.toMatchObject(failure('stderr', 'is v18.20.4'));
+    await shell(`ln -sf '${process.execPath}' .old/bin/node`, project);
+    expect(await old('pytest')).toContain('1 passed');
   });
 });
 
@@ -126,8 +153,8 @@ describe("the first page's failover test on Go's etcd", async () => {
     {
       language: 'python',
       file: 'test_failover.py',
-      setUp: 'python3 -m venv .venv; .venv/bin/pip install -q /path/to/*.whl etcd3gw',
-      command: '.venv/bin/pytest -rs',
+      setUp: 'python3 -m venv .venv; .venv/bin/pip install -q /path/to/*manylinux*.whl etcd3gw',
+      command: 'PATH="$PWD/.venv/bin" .venv/bin/pytest -rs',
       passed: /1 passed/,
       mistake: ['suppress(Etcd3Exception)', 'suppress()'],
       embeddedOnly: ['etcd_cluster.leader()  #', 'etcd_cluster.fail()  #'],

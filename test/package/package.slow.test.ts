@@ -48,7 +48,7 @@ beforeAll(async () => {
 
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-it('the npm package contains the build, source maps, sources and docs, but no tests or code cache', () => {
+it("the npm package contains the build, the programs' source maps and docs, but no source, tests or code cache", () => {
   const paths = packed.files.map(({ path }) => path);
   expect(paths).toEqual(
     expect.arrayContaining([
@@ -63,7 +63,6 @@ it('the npm package contains the build, source maps, sources and docs, but no te
       'fixtures/python/pytest_etcd_node/py.typed',
       'dist/etcd.js',
       'dist/etcd.cjs.map',
-      'src/etcd.ts',
       'dist/etcdutl.js',
       'dist/index.js',
       'dist/index.mjs',
@@ -71,7 +70,7 @@ it('the npm package contains the build, source maps, sources and docs, but no te
     ]),
   );
   const unwanted =
-    /^test\/|node_modules\/|^bench\/.*\.mjs$|^(?!examples).*\.test\.[jt]s$|\.compiled$/;
+    /^(src|test)\/|^dist\/index.*\.map$|node_modules\/|^bench\/.*\.mjs$|^(?!examples).*\.test\.[jt]s$|\.compiled$/;
   expect(paths.filter((path) => unwanted.test(path))).toEqual([]);
 });
 

@@ -75,7 +75,18 @@ describe('the latest release of', { timeout: TIMEOUT_MS }, () => {
     const names = await readdir(join(clone, 'packages'));
     expect(names).toContain(basename(tarball));
     const kinds = names.map((name) => name.split('.').at(-1)).sort();
-    expect(kinds).toEqual(['SHA256SUMS', 'deb', 'gz', 'gz', 'json', 'rpm', 'tgz', 'whl']);
+    expect(kinds).toEqual([
+      'SHA256SUMS',
+      'deb',
+      'gz',
+      'gz',
+      'json',
+      'rpm',
+      'tgz',
+      'whl',
+      'whl',
+      'whl',
+    ]);
   });
 
   it('npm installs the tarball', async () => {

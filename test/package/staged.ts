@@ -11,7 +11,12 @@ import { Program } from '../support/program.ts';
 const run = promisify(execFile);
 const RECEIVER = fileURLToPath(new URL('notify-receiver.py', import.meta.url));
 const STAGE_MS_MAX = 600_000;
-const EXTENSIONS: Readonly<Record<string, string>> = { archive: 'tar.gz', sbom: 'cdx.json' };
+const ENDINGS: Readonly<Record<string, RegExp>> = {
+  archive: /\.tar\.gz$/,
+  sbom: /\.cdx\.json$/,
+  wheel: /-any\.whl$/,
+  'linux-wheel': /-manylinux.*\.whl$/,
+};
 
 /** Debian's user `nobody`. */
 export const NOBODY = 65534;
@@ -46,7 +51,7 @@ export async function buildPackages(folder: string, ...kinds: string[]): Promise
 async function copyPackages(from: string, to: string, kinds: readonly string[]): Promise<string[]> {
   const all = await readdir(from);
   const namesOf = (kind: string) => {
-    const found = all.filter((name) => name.endsWith(`.${EXTENSIONS[kind] ?? kind}`));
+    const found = all.filter((name) => ENDINGS[kind]?.test(name) ?? name.endsWith(`.${kind}`));
     assert(found.length > 0, `${from} has a ${kind}`);
     return found;
   };

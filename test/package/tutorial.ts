@@ -11,13 +11,20 @@ export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 unset FORCE_COLOR
 `;
 
+/** Puts programs that fail in front of Node, whose directory may also have Python or Patroni. */
+const WITHOUT_NODE = `
+mkdir no-node; ln -s /bin/false no-node/node; ln -s /bin/false no-node/nodejs; PATH=$PWD/no-node:$PATH
+`;
+
 /** `varying` matches what differs between runs. `setup` is a command to run first. */
 export async function expectTutorial(name: string, varying: RegExp, setup = ''): Promise<void> {
   const page = await readFile(`docs/tutorials/${name}.md`, 'utf8');
   const directory = await pageDirectory();
-  if (page.includes('.whl')) await buildPackages(directory, 'wheel');
+  const usesWheel = page.includes('.whl');
+  if (usesWheel) await buildPackages(directory, 'linux-wheel');
   else await pack('.', directory);
-  const output = await runScript(`${SURROUNDINGS}${setup}\n${scriptOf(page)}`, directory);
+  const surroundings = SURROUNDINGS + (usesWheel ? WITHOUT_NODE : '');
+  const output = await runScript(`${surroundings}${setup}\n${scriptOf(page)}`, directory);
   expect(missingOutput(page, output, varying), output).toEqual([]);
   expect(missingOutput(page, '', varying), 'the page shows output').not.toEqual([]);
 }
