@@ -332,7 +332,12 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
     ['/bin/false -p secret-6', '--sandbox=false', 1, /^FAIL .*it fails for archive-error$/m],
     ['absent -p secret-6', '--sandbox=false', 1, /^FAIL .*it fails for archive-error$/m],
     ['/bin/false -p secret-6', '--sandbox', 2, /may hide .* --accept archive_command without/],
-    ['absent -p secret-6', '--sandbox', 2, /^UNKNOWN .*not tested: archive-error/m],
+    [
+      'absent -p secret-6',
+      '--sandbox',
+      2,
+      /^UNKNOWN .*survived 1 of 1.*not tested: .*archive-error/m,
+    ],
   ])(
     'the archive_command %s with %s exits with %d, and no result has its password',
     async ([archive_command, flag, code, text], test) => {
@@ -402,7 +407,7 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
         '--allow-commands',
         flag,
       );
-      expect(output).toMatch(/could not start .* \/absent\/move.*\[archive-error\]/s);
+      expect(output).toMatch(/start .*\/absent\/move.*\[archive-error\]/s);
     },
   );
 

@@ -91,6 +91,7 @@ export const CLASSES = {
   'archive-untested': untested(
     'let it read more with --share, or verify it yourself and give --accept archive_command without --allow-commands',
   ),
+  'commands-start': untested('give the paths of that program and its interpreter with --share'),
   'unknown-setting': untested('see what its release notes say about that, and use --accept'),
   'confined-error': BY_HAND,
   'etcd-hosts': untested(

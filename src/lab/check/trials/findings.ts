@@ -144,8 +144,9 @@ export function checksOf(observation: Observation): Check[] {
       const observed = `Patroni could not start the callback or command ${program}`;
       const check = { line: 0, text: 'commands-start', status: 'failed', observed } as const;
       if (!observation.evidence?.isConfined) return check;
-      const doubt = 'but the sandbox may hide it or its interpreter: give their paths with --share';
-      return { ...check, status: 'unknown', observed: `${observed}, ${doubt}` };
+      const text = `your nodes can start ${program}: Patroni could not start it in the sandbox`;
+      const caveats = [onlyIf('commands-start', {}, text)];
+      return withReadings({ ...check, status: 'passed', caveats }, observation);
     }),
   ];
 }

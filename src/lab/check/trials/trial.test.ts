@@ -230,7 +230,7 @@ describe('a trial', () => {
     ['node-crash', FAILOVER, { strain: 'too busy' }, 'error'],
     ['node-crash', FAILOVER, { missesChanges: true }, 'failed no-missed-changes'],
     ['node-crash', FAILOVER, { notStarted: ['/bin/a'] }, 'failed commands-start'],
-    ['node-crash', FAILOVER, { notStarted: ['/bin/a'], isConfined: true }, 'error'],
+    ['node-crash', FAILOVER, { notStarted: ['/bin/a'], isConfined: true }, 'error commands-start'],
     ['node-crash', FAILOVER, { unsynced: 'pg2' }, 'failed no-lost-writes replicas-rejoin'],
     ['node-crash', FAILOVER, { unsynced: 'pg1' }, 'failed no-lost-writes replicas-rejoin'],
     ['node-crash', FAILOVER, { rebuilt: [{ node: 'pg1' }] }, 'failed replicas-rejoin'],
