@@ -37,7 +37,7 @@ it('threads are limited and reused, and --max-stores counts the stores and forks
   const stores = await Promise.all(Array.from({ length: 18 }, () => post('/stores')));
   expect(new Set(stores.map(threadOf)).size).toBeLessThanOrEqual(16);
   const [parent] = stores.filter((store) => threadOf(store) === '1');
-  const fork = await post(`${parent.path}/fork`);
+  const fork = await post(`${parent?.path}/fork`);
   expect(threadOf(fork)).toBe('1');
   for (const path of ['/stores', `${fork.path}/fork`]) {
     expect(await send('POST', path)).toMatchObject({ status: 429 });
@@ -69,9 +69,9 @@ it("a thread's unhit fault fails the close of its store, and the exit of the ser
   const { server, post, send } = await serve();
   const stores = await Promise.all([0, 1, 2].map(() => post('/stores')));
   const [closed, left] = stores.filter((store) => threadOf(store) !== 'main');
-  await post(`${closed.path}/fail`, { key: 'closed' });
-  await post(`${left.path}/fail`, { key: 'left-open' });
-  expect(await send('DELETE', closed.path)).toMatchObject({ status: 422 });
+  await post(`${closed?.path}/fail`, { key: 'closed' });
+  await post(`${left?.path}/fail`, { key: 'left-open' });
+  expect(await send('DELETE', `${closed?.path}`)).toMatchObject({ status: 422 });
   server.kill('SIGTERM');
   expect(await server.end(60_000)).toMatchObject({ code: 1 });
   expect(server.log).toMatch(/left-open.*tested nothing/s);
@@ -105,7 +105,7 @@ it('all threads share the CA of --tls, and leave the port of a stopped store alo
   );
   const [first, second] = [await post('/stores'), await post('/stores')];
   expect([threadOf(second), second.ca]).toEqual(['1', first.ca]);
-  expect(second.ignoresUnhitFaults).toBe(true);
+  expect(second).toMatchObject({ ignoresUnhitFaults: true });
   await post(`${first.path}/stop`);
   expect(await send('POST', '/stores')).toMatchObject({
     body: { error: expect.stringContaining('all ports') },
