@@ -1,6 +1,5 @@
 /** Defines the common flags of `run` and `serve`, and starts their temporary cluster. */
 
-import { getAsset, isSea } from 'node:sea';
 import { Worker } from 'node:worker_threads';
 import { programName } from '../../base/program-name.ts';
 import { parsePortRange } from '../../config/port-range.ts';
@@ -206,8 +205,10 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
 /** Runs `serve` in a thread, where it takes its stores from the control API of this one. */
 function startThread(workerData: LaneOptions): Worker {
   const options = { workerData, argv: ['serve'] };
-  if (!isSea()) return new Worker(new URL('./etcd.cjs', import.meta.url), options);
+  // Bun has no such module.
+  const sea = process.getBuiltinModule('node:sea');
+  if (!sea?.isSea()) return new Worker(new URL('./etcd.cjs', import.meta.url), options);
   // A thread of the single executable has to mount the program's files first.
   const execArgv = ['--experimental-vfs', '--no-warnings'];
-  return new Worker(getAsset('thread.cjs', 'utf8'), { ...options, execArgv, eval: true });
+  return new Worker(sea.getAsset('thread.cjs', 'utf8'), { ...options, execArgv, eval: true });
 }
