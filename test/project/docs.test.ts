@@ -94,7 +94,7 @@ it('the troubleshooting and recovery pages quote messages that are in the source
 });
 
 it('every source file that the documentation names exists', () => {
-  const files = ['src', 'test', 'bench', 'scripts', 'examples']
+  const files = ['src', 'test', 'bench', 'scripts', 'packaging', 'examples']
     .flatMap(filesUnder)
     .map((path) => `/${path.replaceAll('\\', '/')}`);
   const names = [...readdirSync(ROOT), ...filesUnder('docs')]
