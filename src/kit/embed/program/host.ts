@@ -215,12 +215,13 @@ export class ProgramHost extends Host {
     });
   }
 
-  /** Updates `members`. A member that does not respond keeps its last list. */
+  /** Updates `members`. A member that does not respond, or knows no member yet, keeps its last list. */
   async askMembers(): Promise<void> {
     const log = this.#run?.log;
     if (log?.isListening !== true || this.isPaused || !this.#around.isCluster) return;
     const url = must(this.#own?.peers[0], 'the host listens');
-    this.members = await fetchMembers(url).catch(() => this.members);
+    const members = await fetchMembers(url).catch(() => []);
+    if (members.length > 0) this.members = members;
     log.isLearner = this.members.some(({ id, isLearner }) => isLearner && id === this.memberId);
   }
 

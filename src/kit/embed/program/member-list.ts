@@ -14,7 +14,11 @@ export async function fetchMembers(peerUrl: string): Promise<MemberList> {
     request.on('error', reject).on('timeout', () => request.destroy());
   });
   // An ID has 64 bits, which a number cannot hold.
-  return JSON.parse(await text(response), (name, value, context?: { source: string }) =>
-    name === 'id' ? BigInt(context?.source ?? value) : value,
+  const list: MemberList | null = JSON.parse(
+    await text(response),
+    (name, value, context?: { source: string }) =>
+      name === 'id' ? BigInt(context?.source ?? value) : value,
   );
+  // Go writes null for the empty list of a member that has not yet applied its log.
+  return list ?? [];
 }
