@@ -278,6 +278,21 @@ describe("advance() past a lease's expiry, after which a standby claims its jobs
   });
 });
 
+it('advance() waits for 1 900 writes to a cluster, which take many turns each', async () => {
+  const warnings = spyOnWarnings(BUSY);
+  await using cluster = await startCluster(3, { time: 'manual', clientTime: 'manual' });
+  await using client = connect((await cluster.follower()).clientUrls);
+  await client.get('a');
+  const chain = (async () => {
+    for (let i = 0; i < 1900; i++) await client.put('a', '');
+  })();
+  await cluster.advance('1s');
+  const calls = cluster.calls({ isWrite: true, outcome: 'OK' });
+  const times = new Set(calls.map(({ timeMs }) => timeMs));
+  expect([calls.length, times.size, warnings()]).toEqual([1900, 1, []]);
+  await chain;
+});
+
 it('advance() waits for an endless writer once, and for a chain again after that has ended', async () => {
   spyOnWarnings(BUSY);
   await using etcd = await startEtcd({ time: 'manual', clientTime: 'manual' });

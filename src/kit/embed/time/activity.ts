@@ -22,6 +22,8 @@ const TURN_MS_MAX = 5;
 const BUSY_TURNS_MAX = 10_000;
 /** The limit that applies instead after such a wait, until the members have been idle again. */
 const STILL_BUSY_TURNS_MAX = 100;
+/** The busy turns that each request adds to either limit, so that a long chain of calls can end. */
+const TURNS_PER_REQUEST = 40;
 
 /** A request that awaits its response. A client's request has the gRPC path of its method. */
 interface Request {
@@ -33,6 +35,8 @@ export class Activity {
   #events = 0;
   #steps = 0;
   #turn = 0;
+  /** The busy turns of the current wait, less the allowance of its requests. */
+  #busyTurns = 0;
   #busyTurnsMax = BUSY_TURNS_MAX;
   readonly #awaited = new Set<Request>();
   /** Routes whose last request got no response, presumably because of a fault. */
@@ -50,6 +54,11 @@ export class Activity {
 
   note(): void {
     this.#events++;
+  }
+
+  /** Makes room for a request that the `Throttle` has counted, which limits such traffic itself. */
+  allowRequest(): void {
+    this.#busyTurns -= TURNS_PER_REQUEST;
   }
 
   /**
@@ -77,7 +86,7 @@ export class Activity {
     const missing = (): Request[] => [...this.#awaited].filter(({ path }) => !isHeld(path));
     let quietTurns = 0;
     let quietMs = 0;
-    let busyTurns = 0;
+    this.#busyTurns = 0;
     while (quietTurns < QUIET_TURNS || (quietMs < RESPONSE_MS_MAX && missing().length > 0)) {
       if (!isNeeded()) return;
       const events = this.#events;
@@ -87,7 +96,7 @@ export class Activity {
       quietTurns++;
       quietMs += Math.min(systemClock.monotonic() - beganMs, TURN_MS_MAX);
       if (events === this.#events) continue;
-      if (++busyTurns > this.#busyTurnsMax) {
+      if (++this.#busyTurns > this.#busyTurnsMax) {
         this.#busyTurnsMax = STILL_BUSY_TURNS_MAX;
         return;
       }

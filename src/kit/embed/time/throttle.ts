@@ -7,6 +7,7 @@
 import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import { Pause } from '../faults/pause.ts';
+import type { Activity } from './activity.ts';
 
 /**
  * Clients may send requests in this many event loop turns of one step. A burst of concurrent calls
@@ -29,7 +30,7 @@ interface Traffic {
 
 export class Throttle {
   readonly #isAdvancing: () => boolean;
-  readonly #turn: () => number;
+  readonly #activity: Activity;
   readonly #byPath = new Map<string, Traffic>();
   /** The number of turns of this step that had a request, and the last of them. */
   #turns = 0;
@@ -38,10 +39,9 @@ export class Throttle {
   /** It ends when a method becomes busy, so that an endless loop is waited for only once. */
   #isPatient = false;
 
-  /** `turn` numbers the event loop turns of an advance. */
-  constructor(isAdvancing: () => boolean, turn: () => number) {
+  constructor(isAdvancing: () => boolean, activity: Activity) {
     this.#isAdvancing = isAdvancing;
-    this.#turn = turn;
+    this.#activity = activity;
   }
 
   /** Whether any request waits for the next step. */
@@ -105,8 +105,9 @@ export class Throttle {
 
   #count(traffic: Traffic): void {
     if (!this.#isAdvancing() || traffic.pause.isPaused) return;
-    if (this.#lastTurn !== this.#turn()) this.#turns++;
-    this.#lastTurn = this.#turn();
+    this.#activity.allowRequest();
+    if (this.#lastTurn !== this.#activity.turn) this.#turns++;
+    this.#lastTurn = this.#activity.turn;
     traffic.requests++;
     if (++this.#requests <= PATIENT_REQUESTS_MAX && this.#isPatient) return;
     traffic.isBusy ||= this.#turns > TURNS_MAX && traffic.requests > REQUESTS_MAX;

@@ -104,10 +104,7 @@ class ManualTime implements Time {
   readonly linkClock: Clock;
   readonly clientClock: Clock;
   readonly activity = new Activity();
-  readonly throttle = new Throttle(
-    () => this.#isAdvancing(),
-    () => this.activity.turn,
-  );
+  readonly throttle = new Throttle(() => this.#isAdvancing(), this.activity);
   readonly #timeline = new Timeline(() => this.#settled());
   readonly #exactTimers = new Set<ExactTimer>();
   readonly #workTimers = new Set<() => void>();
