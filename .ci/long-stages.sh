@@ -15,7 +15,7 @@ PATH=$PATH:$KUBERNETES/bin:$ACTIONLINT/bin
 LONG_PACKAGES=(
   debootstrap lintian systemd-container e2fsprogs mount xfsprogs
   catatonit default-jre-headless easy-rsa golang-cfssl golang-etcd-server-dev golang-go
-  haproxy libatomic1-arm64-cross libstdc++6-arm64-cross ntfs-3g podman python3-pip qemu-user runc
+  libatomic1-arm64-cross libstdc++6-arm64-cross ntfs-3g podman python3-pip qemu-user runc
   user-mode-linux wrk
 )
 

@@ -2,9 +2,10 @@
 
 import { useRef } from 'preact/hooks';
 import type { Gateway, Status } from './gateway.ts';
+import { type Health, SAMPLES_MAX } from './health.ts';
 import { Fact } from './parts.tsx';
-import { Progress, type Query, useQuery } from './query.tsx';
-import { type ReachedMember, toleranceText } from './reach.ts';
+import { Progress, useQuery } from './query.tsx';
+import { nameOf, type ReachedMember, toleranceText } from './reach.ts';
 import { sizeOf } from './value.tsx';
 
 const EVERY_MS = 3000;
@@ -13,29 +14,18 @@ const METHODS_MAX = 8;
 const CHART_WIDTH = 600;
 const CHART_HEIGHT = 80;
 
-export interface Sample {
-  readonly atMs: number;
-  readonly status: Status;
-}
-
-/** Limit: the number of status samples kept. One is taken every second. */
-export const SAMPLES_MAX = 120;
-
 interface ClusterViewProps {
   readonly gateway: Gateway;
-  readonly samples: readonly Sample[];
-  /** Whether the member that serves the web UI responds. If not, the other props are stale. */
-  readonly isReachable: boolean;
-  readonly members: Query<readonly ReachedMember[]>;
+  readonly health: Health;
 }
 
-export function ClusterView({ gateway, samples, isReachable, members: query }: ClusterViewProps) {
-  const { data: members, errorText } = query;
-  const status = samples.at(-1)?.status;
-  if (status === undefined) return null;
+export function ClusterView({ gateway, health }: ClusterViewProps) {
+  const { status, reach, isReachable, servers, subjectOf } = health;
+  if (status === null) return null;
+  const isOwn = (id: string): boolean => id === status.memberId && servers.length <= 1;
   return (
     <section class="pane wide" aria-label="Cluster">
-      <Progress of={query} />
+      <Progress of={reach} />
       <h2>Members</h2>
       <table>
         <thead>
@@ -48,11 +38,11 @@ export function ClusterView({ gateway, samples, isReachable, members: query }: C
           </tr>
         </thead>
         <tbody>
-          {members?.map((member) => (
+          {reach.data?.members.map((member) => (
             <tr key={member.id}>
               <td>
                 {member.name || <span class="dim">not started</span>}
-                {member.id === status.memberId && <span class="dim"> (this one)</span>}
+                {isOwn(member.id) && <span class="dim"> (this one)</span>}
               </td>
               <td data-name="Id">
                 <code>{BigInt(member.id).toString(16)}</code>
@@ -61,7 +51,7 @@ export function ClusterView({ gateway, samples, isReachable, members: query }: C
                 {isReachable ? (
                   <Role member={member} leader={status.leader} />
                 ) : (
-                  <LostRole isOwn={member.id === status.memberId} />
+                  <LostRole isOwn={isOwn(member.id)} />
                 )}
               </td>
               <td data-name="Clients">{member.clientUrls.join(' ')}</td>
@@ -70,27 +60,23 @@ export function ClusterView({ gateway, samples, isReachable, members: query }: C
           ))}
         </tbody>
       </table>
-      {isReachable && members !== null && errorText === null && (
-        <p class={members.every((member) => member.isReachable) ? 'dim' : 'bad'}>
-          {toleranceText(members)}
+      {isReachable && reach.data !== null && reach.errorText === null && (
+        <p class={reach.data.members.every((member) => member.isReachable) ? 'dim' : 'bad'}>
+          {toleranceText(subjectOf(reach.data.reporterId), reach.data.members)}
         </p>
       )}
-      {isReachable && <Figures gateway={gateway} samples={samples} status={status} />}
+      {isReachable && <Figures gateway={gateway} health={health} status={status} />}
     </section>
   );
 }
 
-interface FiguresProps extends Pick<ClusterViewProps, 'gateway' | 'samples'> {
-  readonly status: Status;
-}
-
-function Figures({ gateway, samples, status }: FiguresProps) {
+function Figures({ gateway, health, status }: ClusterViewProps & { status: Status }) {
   return (
     <>
       <h2>Writes</h2>
-      <Chart samples={samples} />
-      <Requests gateway={gateway} />
-      <h2>This member</h2>
+      <Chart rates={health.rates} />
+      <Requests gateway={gateway} health={health} />
+      <h2>{health.subjectOf(status.memberId)}</h2>
       <Space status={status} />
       <dl class="facts">
         <Fact name="etcd">{status.version}</Fact>
@@ -114,38 +100,50 @@ function LostRole({ isOwn }: { isOwn: boolean }) {
   return isOwn ? <b class="bad">unreachable</b> : <span class="dim">unknown</span>;
 }
 
-/** Shows the request rate per method since the last poll, including the web UI's own requests. */
-function Requests({ gateway }: { gateway: Gateway }) {
-  const last = useRef<{ atMs: number; counts: ReadonlyMap<string, number> } | null>(null);
-  const ask = async (): Promise<readonly (readonly [string, number])[]> => {
-    const counts = await gateway.requests();
-    const atMs = performance.now();
-    const before = last.current ?? { atMs, counts };
-    last.current = { atMs, counts };
-    const seconds = Math.max(1, (atMs - before.atMs) / 1000);
-    return [...counts]
-      .map(
-        ([method, count]) =>
-          [method, (count - (before.counts.get(method) ?? 0)) / seconds] as const,
-      )
-      .filter(([, rate]) => rate > 0)
-      .sort(([, a], [, b]) => b - a)
-      .slice(0, METHODS_MAX);
+interface Counted {
+  readonly atMs: number;
+  readonly counts: ReadonlyMap<string, number>;
+  /** The busiest methods since the member's poll before. */
+  readonly rates: readonly (readonly [string, number])[];
+}
+
+function counted(counts: Counted['counts'], before: Counted | undefined): Counted {
+  const atMs = performance.now();
+  if (before === undefined) return { atMs, counts, rates: [] };
+  const seconds = Math.max(1, (atMs - before.atMs) / 1000);
+  const rates = [...counts]
+    .map(
+      ([method, count]) => [method, (count - (before.counts.get(method) ?? 0)) / seconds] as const,
+    )
+    .filter(([, rate]) => rate > 0)
+    .sort(([, a], [, b]) => b - a);
+  return { atMs, counts, rates: rates.slice(0, METHODS_MAX) };
+}
+
+/** Shows the request rates of each member that serves the page, including the page's own requests. */
+function Requests({ gateway, health: { servers } }: ClusterViewProps) {
+  const byMember = useRef(new Map<string, Counted>()).current;
+  const ask = async (): Promise<void> => {
+    const { memberId, requests } = await gateway.metrics();
+    byMember.set(memberId, counted(requests, byMember.get(memberId)));
   };
-  const { data: rates, errorText } = useQuery(ask, gateway, EVERY_MS);
-  if (rates === null || rates.length === 0 || errorText !== null) return null;
-  return (
-    <>
-      <h2>Requests per second</h2>
-      <dl class="facts">
-        {rates.map(([method, rate]) => (
-          <Fact key={method} name={method}>
-            {rate < 10 ? rate.toFixed(1) : Math.round(rate).toLocaleString()}
-          </Fact>
-        ))}
-      </dl>
-    </>
-  );
+  if (useQuery(ask, gateway, EVERY_MS).errorText !== null) return null;
+  return servers.map((member) => {
+    const rates = byMember.get(member.id)?.rates ?? [];
+    if (rates.length === 0 || !member.isReachable) return null;
+    return (
+      <>
+        <h2>Requests per second{servers.length > 1 && ` on ${nameOf(member)}`}</h2>
+        <dl class="facts">
+          {rates.map(([method, rate]) => (
+            <Fact key={method} name={method}>
+              {rate < 10 ? rate.toFixed(1) : Math.round(rate).toLocaleString()}
+            </Fact>
+          ))}
+        </dl>
+      </>
+    );
+  });
 }
 
 function Space({ status: { bytes, bytesInUse, bytesMax } }: { status: Status }) {
@@ -157,17 +155,7 @@ function Space({ status: { bytes, bytesInUse, bytesMax } }: { status: Status }) 
   );
 }
 
-/** Returns the revisions per second between consecutive samples. */
-export function ratesOf(samples: readonly Sample[]): readonly number[] {
-  return samples.slice(1).map(({ atMs, status }, i) => {
-    const before = samples[i] ?? { atMs, status };
-    const seconds = Math.max(0.001, (atMs - before.atMs) / 1000);
-    return Math.max(0, status.revision - before.status.revision) / seconds;
-  });
-}
-
-function Chart({ samples }: { samples: readonly Sample[] }) {
-  const rates = ratesOf(samples);
+function Chart({ rates }: Pick<Health, 'rates'>) {
   const max = Math.max(1, ...rates);
   const step = CHART_WIDTH / (SAMPLES_MAX - 1);
   const points = rates.map((rate, i) => {

@@ -3,6 +3,8 @@
 /** The gRPC status codes that the web UI tells apart. */
 export const Code = { NOT_FOUND: 5, DENIED: 7, OUT_OF_RANGE: 11, UNAUTHENTICATED: 16 } as const;
 
+export const NOT_FOR_LEARNER = 'rpc not supported for learner';
+
 /** The codes that leave open whether a write was applied. 0 is a proxy's error, without a code. */
 const UNCERTAIN: readonly number[] = [0, 1, 2, 4, 13, 14];
 

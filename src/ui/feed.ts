@@ -4,8 +4,10 @@ import { type Bytes, preview, type Span } from './bytes.ts';
 import { Code, nullIf } from './failure.ts';
 import type { Change, Gateway, KeyValue } from './gateway.ts';
 
-/** Limit: the number of entries kept. */
-const ENTRIES_MAX = 300;
+/** Limit: the changes kept. */
+export const CHANGES_MAX = 300;
+/** Limit: the gaps kept, and the other notes. A gap outlasts the changes around it. */
+const NOTES_MAX = 100;
 const VALUE_SHOWN_MAX = 400;
 
 export type Entry = { readonly id: number; readonly time: string } & Content;
@@ -19,6 +21,14 @@ type Content =
       readonly text: string;
     };
 
+export interface Snapshot {
+  /** Newest first. */
+  readonly entries: readonly Entry[];
+  /** The number of changes and of gaps so far, including those that are no longer kept. */
+  readonly changes: number;
+  readonly gaps: number;
+}
+
 /** How far the watch of one range has come. */
 interface Cursor {
   /** The first revision that has not been received, or 0 before the first connection. */
@@ -27,8 +37,7 @@ interface Cursor {
 }
 
 export class Feed {
-  /** Newest first. Their IDs count up from 0, so the last one's is the number dropped. */
-  entries: readonly Entry[] = [];
+  snapshot: Snapshot = { entries: [], changes: 0, gaps: 0 };
   readonly #gateway: Gateway;
   readonly #cursors = new Map<Bytes, Cursor>();
 
@@ -52,8 +61,12 @@ export class Feed {
       this.#add(more.map(contentOf));
       onChange();
     };
+    const progress = (revision: number): void => {
+      cursor.next = Math.max(cursor.next, revision + 1);
+    };
     for (;;) {
-      const kept = await this.#gateway.watch(span, cursor.next, { created, changes }, signal);
+      const listener = { created, changes, progress };
+      const kept = await this.#gateway.watch(span, cursor.next, listener, signal);
       const range = `${cursor.next.toLocaleString()} to ${(kept - 1).toLocaleString()}`;
       this.#note('gap', `Changes may be missing: revisions ${range} were compacted.`);
       cursor.next = kept;
@@ -77,22 +90,36 @@ export class Feed {
       );
       cursor.next = revision + 1;
       cursor.lastPut = null;
-    } else if (then === null && this.entries[0]?.kind !== 'gap') {
+    } else if (then === null && this.snapshot.entries[0]?.kind !== 'gap') {
       const from = next.toLocaleString();
       this.#note('note', `Reconnected from revision ${from}, assuming that the store is the same.`);
     }
   }
 
   #note(kind: 'gap' | 'note', text: string): void {
-    if (this.entries[0]?.text !== text) this.#add([{ kind, text }]);
+    if (this.snapshot.entries[0]?.text !== text) this.#add([{ kind, text }]);
   }
 
   #add(contents: readonly Content[]): void {
     const time = new Date().toLocaleTimeString();
-    const first = (this.entries[0]?.id ?? -1) + 1;
+    const { entries, changes, gaps } = this.snapshot;
+    const first = (entries[0]?.id ?? -1) + 1;
     const added = contents.map((content, i) => ({ ...content, id: first + i, time }));
-    this.entries = [...added.reverse(), ...this.entries].slice(0, ENTRIES_MAX);
+    this.snapshot = {
+      entries: limited([...added.toReversed(), ...entries]),
+      changes: changes + added.filter((entry) => 'key' in entry).length,
+      gaps: gaps + added.filter(({ kind }) => kind === 'gap').length,
+    };
   }
+}
+
+function limited(entries: readonly Entry[]): readonly Entry[] {
+  let [changes, gaps, notes] = [0, 0, 0];
+  return entries.filter(({ kind }) => {
+    if (kind === 'gap') return ++gaps <= NOTES_MAX;
+    if (kind === 'note') return changes < CHANGES_MAX && ++notes <= NOTES_MAX;
+    return ++changes <= CHANGES_MAX;
+  });
 }
 
 function contentOf({ kind, at: { key, revision, value } }: Change): Content {

@@ -5,13 +5,18 @@
 
 import { type Bytes, EVERYTHING, merged, only, type Span } from './bytes.ts';
 import { Code, failWrite, GatewayError, nullIf } from './failure.ts';
+import { type Metrics, metricsOf } from './metrics.ts';
+import type { Responses, WatchResponse, WireEvent, WireKeyValue } from './wire.ts';
 
 const CALL_MS_MAX = 15_000;
 const STORAGE_KEY = 'etcd user';
-/** Matches the request counters in /metrics, which has one line per method and status code. */
-const HANDLED = /^grpc_server_handled_total\{.*grpc_method="(\w+)".*\} (\S+)$/gm;
-/** Matches the peers in /metrics to which the member is connected. Their IDs are hexadecimal. */
-const ACTIVE_PEER = /^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1$/gm;
+/** An open watch asks for its revision this often, which also keeps a proxy from closing it. */
+const PROGRESS_EVERY_MS = 5000;
+/** With this query, a WebSocket ignores cookies, and a learner serves a login and the members. */
+const AS_WEB_UI = '?web-ui';
+
+/** Whether the user has logged out, or the member has refused the login. */
+export type Logout = 'requested' | 'refused';
 
 export interface KeyValue {
   readonly key: Bytes;
@@ -73,8 +78,7 @@ export class Gateway {
   #certificateUser: string | null = null;
   /** A lease that `create` has asked for, and to which it may not have attached its key. */
   #spareLease: string | null = null;
-  /** Called on logout, and when the member rejects a request as unauthenticated. */
-  onLoggedOut: () => void = () => undefined;
+  onLoggedOut: (cause: Logout) => void = () => undefined;
 
   constructor() {
     const kept = sessionStorage.getItem(STORAGE_KEY);
@@ -89,14 +93,15 @@ export class Gateway {
     return enabled && this.user === null;
   }
 
-  async login(user: string, password: string): Promise<void> {
-    const { token } = await this.#call('auth/authenticate', { name: user, password });
-    this.#storeLogin(user, token);
+  /** Checks the password, and returns a function that logs the user in. */
+  async authenticate(user: string, password: string): Promise<() => void> {
+    const { token } = await this.#call('auth/authenticate', { name: user, password }, AS_WEB_UI);
+    return () => this.#storeLogin(user, token);
   }
 
-  logout(): void {
+  logout(cause: Logout): void {
     this.#storeLogin(null, null);
-    this.onLoggedOut();
+    this.onLoggedOut(cause);
   }
 
   async status(): Promise<Status> {
@@ -118,7 +123,7 @@ export class Gateway {
   }
 
   async members(): Promise<readonly Member[]> {
-    const { members = [] } = await this.#call('cluster/member/list');
+    const { members = [] } = await this.#call('cluster/member/list', {}, AS_WEB_UI);
     return members.map((member) => ({
       id: member.ID,
       name: member.name ?? '',
@@ -134,30 +139,11 @@ export class Gateway {
     return true;
   }
 
-  /** Returns the number of client requests that the member has handled, by method. */
-  async requests(): Promise<ReadonlyMap<string, number>> {
-    const counts = new Map<string, number>();
-    for (const [, method = '', count = ''] of (await this.#metrics()).matchAll(HANDLED)) {
-      counts.set(method, (counts.get(method) ?? 0) + Number(count));
-    }
-    return counts;
-  }
-
-  /** Returns the IDs of the other members that this one can reach. */
-  async activePeers(): Promise<ReadonlySet<string>> {
-    const lines = (await this.#metrics()).matchAll(ACTIVE_PEER);
-    return new Set(Array.from(lines, ([, hex]) => String(BigInt(`0x${hex}`))));
-  }
-
-  /** Whether the member knows no leader. Unlike the status, the metrics need no login. */
-  async isLeaderless(): Promise<boolean> {
-    return /^etcd_server_has_leader 0$/m.test(await this.#metrics());
-  }
-
-  async #metrics(): Promise<string> {
+  /** Unlike the status, the metrics need no login. */
+  async metrics(): Promise<Metrics> {
     const response = await fetch(new URL('../metrics', document.baseURI), this.#timeoutOptions());
     if (!response.ok) throw new Error(`Cannot read /metrics: HTTP status ${response.status}`);
-    return response.text();
+    return metricsOf(await response.text());
   }
 
   /** Returns the ranges that the user may read. etcd rejects a range that is partly forbidden. */
@@ -278,24 +264,32 @@ export class Gateway {
   watch(span: Span, from: number, listener: WatchListener, signal: AbortSignal): Promise<number> {
     signal.throwIfAborted();
     const token = this.#token;
-    const url = new URL('../v3/watch', document.baseURI);
+    const url = new URL(`../v3/watch${AS_WEB_UI}`, document.baseURI);
     url.protocol = url.protocol.replace('http', 'ws');
     const socket = new WebSocket(url, token === null ? [] : ['Bearer', token]);
     const close = (): void => socket.close();
     signal.addEventListener('abort', close);
-    const timer = window.setTimeout(close, CALL_MS_MAX);
+    let timer = window.setTimeout(close, CALL_MS_MAX);
+    const askLater = (): void => {
+      window.clearTimeout(timer);
+      timer = window.setTimeout(() => {
+        socket.send(JSON.stringify({ progress_request: {} }));
+        askLater();
+      }, PROGRESS_EVERY_MS);
+    };
     const request = { key: btoa(span.from), range_end: btoa(span.to), start_revision: from };
     socket.onopen = () => socket.send(JSON.stringify({ create_request: request }));
     return new Promise<number>((resolve, reject) => {
       socket.onclose = () => reject(new Error('no connection to the member'));
       socket.onmessage = ({ data }) => {
-        window.clearTimeout(timer);
+        askLater();
         const { result, error }: WatchResponse = JSON.parse(data);
         if (result?.compact_revision !== undefined) resolve(Number(result.compact_revision));
         else if (result === undefined || result.canceled) {
           reject(this.#failure(watchErrorOf(result?.cancel_reason ?? error?.message), token));
         } else if (result.created) listener.created?.(Number(result.header.revision));
         else if (result.events !== undefined) listener.changes(result.events.map(changeOf));
+        else listener.progress?.(Number(result.header.revision));
       };
     }).finally(() => {
       window.clearTimeout(timer);
@@ -308,9 +302,13 @@ export class Gateway {
     return { signal: AbortSignal.timeout(CALL_MS_MAX) };
   }
 
-  async #call<M extends keyof Responses>(method: M, request: object = {}): Promise<Responses[M]> {
+  async #call<M extends keyof Responses>(
+    method: M,
+    request: object = {},
+    query = '',
+  ): Promise<Responses[M]> {
     const token = this.#token;
-    const response = await fetch(new URL(`../v3/${method}`, document.baseURI), {
+    const response = await fetch(new URL(`../v3/${method}${query}`, document.baseURI), {
       method: 'POST',
       body: JSON.stringify(request),
       headers: token === null ? {} : { authorization: token },
@@ -340,7 +338,7 @@ export class Gateway {
       // Any change of users or roles outdates a JWT. With other tokens, it fails only one read.
       (error.message === 'revision of auth store is old' && isJwt);
     // A request from before the login must not end it.
-    if (isRefused && token === this.#token) this.logout();
+    if (isRefused && token === this.#token) this.logout('refused');
     return error;
   }
 
@@ -357,72 +355,8 @@ interface WatchListener {
   changes(changes: readonly Change[]): void;
   /** The member has created the watch, when its store was at `revision`. */
   created?(revision: number): void;
-}
-
-/** The gateway's JSON responses by path. Fields that are 0, empty or false are omitted. */
-interface Responses {
-  'auth/status': { enabled?: boolean };
-  'auth/authenticate': { token: string };
-  'auth/user/get': { roles?: string[] };
-  'auth/role/get': { perm?: { permType?: string; key?: string; range_end?: string }[] };
-  'maintenance/status': {
-    header: Header;
-    version: string;
-    leader?: string;
-    raftTerm?: string;
-    raftIndex?: string;
-    raftAppliedIndex?: string;
-    dbSize?: string;
-    dbSizeInUse?: string;
-    dbSizeQuota?: string;
-    errors?: string[];
-  };
-  'cluster/member/list': { members?: WireMember[] };
-  'kv/range': { header: Header; kvs?: WireKeyValue[]; count?: string };
-  'kv/txn': { succeeded?: boolean };
-  'lease/grant': object;
-  'lease/revoke': object;
-  'lease/leases': { leases?: { ID: string }[] };
-  'lease/timetolive': { TTL?: string; grantedTTL?: string; keys?: string[] };
-}
-
-interface Header {
-  member_id: string;
-  revision?: string;
-}
-
-interface WireMember {
-  ID: string;
-  name?: string;
-  isLearner?: boolean;
-  clientURLs?: string[];
-  peerURLs?: string[];
-}
-
-interface WireKeyValue {
-  key: string;
-  value?: string;
-  create_revision?: string;
-  mod_revision?: string;
-  version?: string;
-  lease?: string;
-}
-
-interface WireEvent {
-  type?: 'DELETE';
-  kv: WireKeyValue;
-}
-
-interface WatchResponse {
-  result?: {
-    header: Header;
-    created?: boolean;
-    canceled?: boolean;
-    cancel_reason?: string;
-    compact_revision?: string;
-    events?: WireEvent[];
-  };
-  error?: { message: string };
+  /** All changes up to `revision` have been received. */
+  progress?(revision: number): void;
 }
 
 /** Parses a watch's cancel reason, which has the name of its status code in the text. */

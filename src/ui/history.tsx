@@ -1,4 +1,4 @@
-/** A key's uncompacted versions, newest first, with a diff for the selected one. */
+/** A key's uncompacted versions, newest first, with the diff or contents of the selected one. */
 
 import { useState } from 'preact/hooks';
 import { type Bytes, only } from './bytes.ts';
@@ -41,11 +41,13 @@ interface HistoryProps {
   readonly gateway: Gateway;
   readonly path: Bytes;
   readonly current: KeyValue | null;
+  /** The selected revision. Null stands for the latest. */
+  readonly chosen: number | null;
+  readonly onChoose: (revision: number) => void;
 }
 
-export function History({ gateway, path, current }: HistoryProps) {
+export function History({ gateway, path, current, chosen, onChoose }: HistoryProps) {
   const versions = useQuery(followVersions(gateway, path), path);
-  const [chosen, setChosen] = useState<number | null>(null);
   const { all = [], missing = null } = versions.data ?? {};
   const found = all.findIndex(({ at }) => at.revision === chosen);
   const index = found < 0 ? all.length - 1 : found;
@@ -59,7 +61,7 @@ export function History({ gateway, path, current }: HistoryProps) {
             <button
               type="button"
               aria-pressed={at.revision === all[index]?.at.revision}
-              onClick={() => setChosen(at.revision)}
+              onClick={() => onChoose(at.revision)}
             >
               <b>revision {at.revision.toLocaleString()}</b>
               {' · '}
@@ -75,12 +77,33 @@ export function History({ gateway, path, current }: HistoryProps) {
 }
 
 function Version({ before, after }: Record<'before' | 'after', Change | undefined>) {
+  const [wantsContents, setWantsContents] = useState(false);
   if (after === undefined) return null;
-  const putValue = (change?: Change): Bytes | null =>
-    change?.kind === 'put' ? change.at.value : null;
-  if (before !== undefined || after.at.version === 1) {
-    return <Difference key={after.at.revision} before={putValue(before)} after={putValue(after)} />;
-  }
+  const [old = null, value = null] = [before, after].map((change) =>
+    change?.kind === 'put' ? change.at.value : null,
+  );
   // Without the version before it, a diff would show the key as new.
-  return after.kind === 'put' ? <Forms value={after.at.value} /> : null;
+  const hasDifference = before !== undefined || after.at.version === 1;
+  const showsContents = value !== null && (wantsContents || !hasDifference);
+  return (
+    <>
+      {hasDifference && value !== null && (
+        <nav class="forms" aria-label="Version">
+          {[false, true].map((one) => (
+            <button
+              type="button"
+              aria-pressed={one === wantsContents}
+              onClick={() => setWantsContents(one)}
+            >
+              {one ? 'Contents' : 'Difference'}
+            </button>
+          ))}
+        </nav>
+      )}
+      {showsContents && <Forms value={value} />}
+      {hasDifference && !showsContents && (
+        <Difference key={after.at.revision} before={old} after={value} />
+      )}
+    </>
+  );
 }

@@ -26,16 +26,24 @@ const VIEWS = [
 ] as const;
 type View = (typeof VIEWS)[number][0];
 
+interface Followed {
+  readonly current: KeyValue | null;
+  /** The last version before a deletion. It is null if changes may have been missed. */
+  readonly deleted: KeyValue | null;
+}
+
 /** Reads the key and follows its changes. After a compaction or a failure, it reads it again. */
-function followKey(gateway: Gateway, path: Bytes): Ask<KeyValue | 'gone'> {
+function followKey(gateway: Gateway, path: Bytes): Ask<Followed> {
   return async (show, signal) => {
-    const changes = (all: readonly Change[]): void => {
-      const last = all.at(-1);
-      show(last?.kind === 'put' ? last.at : 'gone');
-    };
     for (;;) {
       const { found, revision } = await gateway.get(path);
-      show(found ?? 'gone');
+      let last = found;
+      const changes = (all: readonly Change[]): void => {
+        last = all.findLast(({ kind }) => kind === 'put')?.at ?? last;
+        const exists = all.at(-1)?.kind === 'put';
+        show(exists ? { current: last, deleted: null } : { current: null, deleted: last });
+      };
+      show({ current: found, deleted: null });
       await gateway.watch(only(path), revision + 1, { changes }, signal);
     }
   };
@@ -43,14 +51,26 @@ function followKey(gateway: Gateway, path: Bytes): Ask<KeyValue | 'gone'> {
 
 export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
   const key = useQuery(followKey(gateway, path), path);
-  const current = key.data === 'gone' ? null : key.data;
+  const { current = null, deleted = null } = key.data ?? {};
+  const isMissing = key.data !== null && current === null;
   const deletion = useAction();
   const [view, setView] = useState<View>('value');
-  /** Keeps the editor mounted, so that a draft survives a switch to the value or history tab. */
-  const [isEdited, setEdited] = useState(false);
+  /**
+   * How often the user has turned to the editor. It stays mounted until it is done, so that a draft
+   * survives a switch to the value or history tab.
+   */
+  const [edits, setEdits] = useState(0);
+  /** The revision that the user has chosen in the history. Null stands for the latest. */
+  const [chosen, setChosen] = useState<number | null>(null);
   const see = (next: View): void => {
     setView(next);
-    if (next === 'edit') setEdited(true);
+    if (next === 'edit') setEdits(edits + 1);
+    if (next !== 'history') setChosen(null);
+  };
+  const question = ({ key, revision }: KeyValue): string => {
+    const text = `Delete the key ${shown(key)}?`;
+    if (chosen === null || chosen >= revision) return text;
+    return `${text} It has a newer version than the one shown: revision ${revision.toLocaleString()}.`;
   };
   useShortcuts(Object.fromEntries(VIEWS.map(([name, , shortcut]) => [shortcut, () => see(name)])));
   return (
@@ -70,14 +90,14 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
               title={shortcut}
               onClick={() => see(name)}
             >
-              {key.data === 'gone' && name === 'edit' ? 'Create' : title}
+              {isMissing && name === 'edit' ? 'Create' : title}
             </button>
           ))}
         </span>
         {current !== null && (
           <ConfirmButton
             subject={current}
-            question={(seen) => `Delete the key ${shown(seen.key)}?`}
+            question={question}
             action={deletion}
             onConfirm={(seen) => gateway.remove(seen).then(onChange)}
           >
@@ -88,20 +108,23 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
       <Progress of={key} />
       <Alert text={deletion.errorText} />
       {current !== null && <Facts gateway={gateway} at={current} />}
-      {key.data === 'gone' && <p class="dim">This key does not exist.</p>}
+      {isMissing && <p class="dim">This key does not exist.</p>}
       {view === 'value' && current !== null && <Forms value={current.value} />}
       {view === 'history' && key.data !== null && (
-        <History gateway={gateway} path={path} current={current} />
+        <History {...{ gateway, path, current, chosen }} onChoose={setChosen} />
       )}
-      {isEdited && key.data !== null && (
+      {edits > 0 && key.data !== null && (
         <div hidden={view !== 'edit'}>
           <Editor
             gateway={gateway}
             path={path}
             current={current}
+            deleted={deleted}
+            focusCount={edits}
             onDone={(isChanged) => {
               setView('value');
-              setEdited(false);
+              setEdits(0);
+              deletion.clearError();
               document.querySelector<HTMLElement>('.tree')?.focus();
               if (isChanged) onChange();
             }}

@@ -6,7 +6,7 @@ import { mayLeave } from './draft.ts';
 import { Editor } from './editor.tsx';
 import type { Gateway, Status } from './gateway.ts';
 import { KeyPane } from './key-pane.tsx';
-import { useShortcuts } from './parts.tsx';
+import { focused, useShortcuts } from './parts.tsx';
 import { Progress, useQuery } from './query.tsx';
 import { type Folder, type Leaf, Tree } from './tree.ts';
 import { TreeView } from './tree-view.tsx';
@@ -58,6 +58,7 @@ function Keys({ spans, ...props }: KeysViewProps & { spans: readonly Span[] }) {
   const [isNew, setNew] = useState(false);
   useLayoutEffect(() => setNew(false), [selected]);
   const search = useRef<HTMLInputElement>(null);
+  const [searches, setSearches] = useState(0);
   const beginNew = (): void => setNew(isNew || mayLeave());
   useShortcuts({ '/': () => search.current?.focus(), n: beginNew });
   const select = ({ kind, path }: Leaf | Folder): boolean => {
@@ -81,6 +82,7 @@ function Keys({ spans, ...props }: KeysViewProps & { spans: readonly Span[] }) {
             spellcheck={false}
             autocapitalize="none"
             onInput={({ currentTarget }) => setFilter(currentTarget.value)}
+            onKeyDown={onEnter(() => setSearches(searches + 1))}
           />
           <button type="button" title="n" onClick={beginNew}>
             New
@@ -94,7 +96,7 @@ function Keys({ spans, ...props }: KeysViewProps & { spans: readonly Span[] }) {
           </button>
         )}
         {tree.rows.length === 0 && <p class="empty">{emptyText(spans, filter, gateway.user)}</p>}
-        <TreeView tree={tree} selected={selected} onError={query.refetch} onSelect={select} />
+        <TreeView {...{ tree, selected, searches }} onError={query.refetch} onSelect={select} />
       </section>
       {isNew ? (
         <NewKey
@@ -120,6 +122,15 @@ function Keys({ spans, ...props }: KeysViewProps & { spans: readonly Span[] }) {
       )}
     </div>
   );
+}
+
+/** Returns a key handler. An Enter that ends the composition of a character does not count. */
+function onEnter(action: () => void): (event: KeyboardEvent) => void {
+  return (event) => {
+    if (event.key !== 'Enter' || event.isComposing) return;
+    event.preventDefault();
+    action();
+  };
 }
 
 function emptyText(spans: readonly Span[], filter: string, user: string | null): string {
@@ -161,9 +172,7 @@ interface NewKeyProps {
 function NewKey({ gateway, folder, onDone }: NewKeyProps) {
   // The field would hide a line break in the folder's name.
   const [key, setKey] = useState(textOf(folder) === shown(folder) ? shown(folder) : '');
-  const input = useRef<HTMLInputElement>(null);
-  // This runs after the editor has focused itself, so the key field ends up with the focus.
-  useLayoutEffect(() => input.current?.focus(), []);
+  const [enters, setEnters] = useState(0);
   return (
     <section class="pane" aria-label="New key">
       <header>
@@ -175,7 +184,8 @@ function NewKey({ gateway, folder, onDone }: NewKeyProps) {
           value={key}
           spellcheck={false}
           autocapitalize="none"
-          ref={input}
+          ref={focused}
+          onKeyDown={onEnter(() => setEnters(enters + 1))}
           onInput={({ currentTarget }) => setKey(currentTarget.value)}
         />
       </label>
@@ -183,6 +193,8 @@ function NewKey({ gateway, folder, onDone }: NewKeyProps) {
         gateway={gateway}
         path={bytesOf(key)}
         current={null}
+        deleted={null}
+        focusCount={enters}
         onDone={(isChanged) => onDone(isChanged ? bytesOf(key) : null)}
       />
     </section>

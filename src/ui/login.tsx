@@ -1,5 +1,6 @@
 /** The login form, which authenticates as an etcd user. */
 
+import { hasDraft, mayLeave } from './draft.ts';
 import type { Gateway } from './gateway.ts';
 import { Alert, focused } from './parts.tsx';
 import { useAction, useQuery } from './query.tsx';
@@ -9,18 +10,21 @@ const NO_LEADER = 'This member has no leader. Logging in needs a quorum.';
 
 interface LoginProps {
   readonly gateway: Gateway;
-  /** Whether an unsaved edit waits behind the form. */
-  readonly keepsDraft: boolean;
+  /** The user whose login has expired, and whose page waits behind the form. */
+  readonly lastUser: string | null;
   readonly onDone: () => void;
 }
 
-export function Login({ gateway, keepsDraft, onDone }: LoginProps) {
+export function Login({ gateway, lastUser, onDone }: LoginProps) {
   const { run, isBusy, errorText } = useAction();
-  const leaderless = useQuery(() => gateway.isLeaderless(), gateway, EVERY_MS);
-  const isLeaderless = leaderless.data === true && leaderless.errorText === null;
+  const metrics = useQuery(() => gateway.metrics(), gateway, EVERY_MS);
+  const isLeaderless = metrics.data?.hasLeader === false && metrics.errorText === null;
   const login = async (form: HTMLFormElement): Promise<void> => {
     const given = new FormData(form);
-    await gateway.login(String(given.get('name')), String(given.get('password')));
+    const user = String(given.get('name'));
+    const logIn = await gateway.authenticate(user, String(given.get('password')));
+    if (lastUser !== null && user !== lastUser && !mayLeave()) return;
+    logIn();
     onDone();
   };
   return (
@@ -32,7 +36,13 @@ export function Login({ gateway, keepsDraft, onDone }: LoginProps) {
       }}
     >
       <h1>etcd</h1>
-      {keepsDraft && <p>Log in again to continue your unsaved edit.</p>}
+      {(lastUser !== null || hasDraft()) && (
+        <p role="status">
+          {lastUser !== null &&
+            `The login of ${lastUser} has expired, or the member has restarted. `}
+          Log in again to continue{hasDraft() && ' your unsaved edit'}.
+        </p>
+      )}
       <label>
         User
         <input name="name" autocomplete="username" autocapitalize="none" required ref={focused} />

@@ -10,6 +10,8 @@ interface PageState {
   /** Every query starts over when this changes: after an outage, a login or "Try again". */
   readonly epoch: number;
   readonly startOver: () => void;
+  /** Whether the page waits behind the login form. It keeps its data, and sends nothing. */
+  readonly isSuspended: boolean;
   /** Whether the top of the page already says that the member is down or has no quorum. */
   readonly isOutageShown: boolean;
 }
@@ -17,6 +19,7 @@ interface PageState {
 export const Page = createContext<PageState>({
   epoch: 0,
   startOver: () => undefined,
+  isSuspended: false,
   isOutageShown: false,
 });
 
@@ -35,12 +38,13 @@ export interface Query<T> {
  * retried, except for a lack of permission, which would only fill the member's log.
  */
 export function useQuery<T>(ask: Ask<T>, key: unknown, everyMs = 0): Query<T> {
-  const { epoch } = useContext(Page);
+  const { epoch, isSuspended } = useContext(Page);
   const empty = { data: null as T | null, errorText: null as string | null, key };
   const [state, setState] = useState(empty);
   const [round, setRound] = useState(0);
   const refetch = useCallback(() => setRound((last) => last + 1), []);
   useEffect(() => {
+    if (isSuspended) return setState((last) => ({ ...last, errorText: null }));
     let isOver = false;
     let attempt = new AbortController();
     let timer = 0;
@@ -68,7 +72,7 @@ export function useQuery<T>(ask: Ask<T>, key: unknown, everyMs = 0): Query<T> {
       attempt.abort();
       window.clearTimeout(timer);
     };
-  }, [key, round, epoch]);
+  }, [key, round, epoch, isSuspended]);
   return { ...(state.key === key ? state : empty), refetch };
 }
 
@@ -96,6 +100,7 @@ export interface Action {
   readonly run: (work: () => Promise<void>) => void;
   readonly isBusy: boolean;
   readonly errorText: string | null;
+  readonly clearError: () => void;
 }
 
 /** Tracks something that the user has asked for, such as a save. */
@@ -111,5 +116,9 @@ export function useAction(): Action {
     isRunning.current = false;
     setState({ isBusy: false, errorText });
   };
-  return { ...state, run };
+  const clearError = (): void =>
+    setState((last) => (last.errorText === null ? last : { ...last, errorText: null }));
+  // The login form has explained the refusal of a token.
+  useEffect(clearError, [useContext(Page).isSuspended]);
+  return { ...state, run, clearError };
 }

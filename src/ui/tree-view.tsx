@@ -10,6 +10,8 @@ import type { Folder, Leaf, Row, Tree } from './tree.ts';
 /** Must match the row height in style.css. */
 const ROW_PX = window.matchMedia('(pointer: coarse)').matches ? 44 : 26;
 const OVERSCAN_ROWS = 8;
+/** Matches if an open key hides the tree, as in style.css. */
+const NARROW = window.matchMedia('(max-width: 720px)');
 
 interface TreeViewProps {
   readonly tree: Tree;
@@ -18,9 +20,11 @@ interface TreeViewProps {
   /** Returns false if the user has chosen to stay where they are. */
   readonly onSelect: (node: Leaf | Folder) => boolean;
   readonly onError: () => void;
+  /** The tree takes the focus whenever this changes, and chooses its first row. */
+  readonly searches: number;
 }
 
-export function TreeView({ tree, selected, onSelect, onError }: TreeViewProps) {
+export function TreeView({ tree, selected, onSelect, onError, searches }: TreeViewProps) {
   const box = useRef<HTMLDivElement>(null);
   const [, redraw] = useState({});
   const [view, setView] = useState({ top: 0, height: 800 });
@@ -82,8 +86,24 @@ export function TreeView({ tree, selected, onSelect, onError }: TreeViewProps) {
     const row = rows[to];
     if (row === undefined) return;
     bringIntoView(to);
-    if (!row.isMore) choose(row.node);
+    if (row.isMore) return;
+    if (NARROW.matches && row.node.kind === 'key') setCursor(row.node);
+    else choose(row.node);
   };
+  const answered = useRef(searches);
+  useLayoutEffect(() => {
+    const [row] = rows;
+    if (answered.current === searches || row?.isMore) return;
+    answered.current = searches;
+    if (row === undefined) return;
+    box.current?.focus();
+    moveTo(0);
+  });
+  const wasHidden = useRef(false);
+  useLayoutEffect(() => {
+    if (wasHidden.current && selected === null) box.current?.focus();
+    wasHidden.current = selected !== null && NARROW.matches;
+  }, [selected]);
   const onClick = ({ target }: MouseEvent): void => {
     const line = target instanceof Element ? target.closest('[role=treeitem]') : null;
     const row = rows[Number(line?.id.replace('row-', '') ?? -1)];
@@ -102,7 +122,7 @@ export function TreeView({ tree, selected, onSelect, onError }: TreeViewProps) {
       PageUp: () => moveTo(at - page),
       Home: () => moveTo(0),
       End: () => moveTo(rows.length - 1),
-      Enter: () => folder !== null && toggle(folder),
+      Enter: () => (folder === null ? row && choose(row.node) : toggle(folder)),
       ArrowRight: () => (folder === null || folder.isOpen ? moveTo(at + 1) : toggle(folder)),
       ArrowLeft: () => (folder?.isOpen === true ? toggle(folder) : moveTo(parentOf(rows, at))),
     };

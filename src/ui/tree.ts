@@ -64,6 +64,8 @@ export class Tree {
   readonly #prefix: Bytes;
   #root: Folder;
   #rows: readonly Row[] | null = null;
+  /** How often a folder has been opened or closed. */
+  #toggles = 0;
 
   /** `spans` are the sorted ranges that the user may read. Only keys with `prefix` are shown. */
   constructor(read: ReadKeys, spans: readonly Span[], prefix: Bytes = '') {
@@ -83,13 +85,17 @@ export class Tree {
   }
 
   async open(folder: Folder): Promise<void> {
-    folder.isOpen = true;
-    this.#rows = null;
+    this.#setOpen(folder, true);
     if (folder.children.length === 0) await this.more(folder);
   }
 
   close(folder: Folder): void {
-    folder.isOpen = false;
+    this.#setOpen(folder, false);
+  }
+
+  #setOpen(folder: Folder, isOpen: boolean): void {
+    folder.isOpen = isOpen;
+    this.#toggles++;
     this.#rows = null;
   }
 
@@ -109,7 +115,8 @@ export class Tree {
 
   /** Opens the folders that contain `key`, and loads pages up to it, within `REVEAL_READS_MAX`. */
   async reveal(key: Bytes): Promise<void> {
-    let folder: Folder | undefined = this.#root;
+    const root = this.#root;
+    let folder: Folder | undefined = root;
     while (folder !== undefined) {
       await this.open(folder);
       for (let i = 0; i < REVEAL_READS_MAX && isAhead(folder, key); i++) await this.more(folder);
@@ -117,31 +124,37 @@ export class Tree {
         (child): child is Folder => child.kind === 'folder' && key.startsWith(child.path),
       );
     }
+    // A refresh has replaced the folders meanwhile.
+    if (root !== this.#root) await this.reveal(key);
   }
 
   /** Reloads the tree, keeping open folders open. `rows` shows the old tree until it is done. */
   async refresh(signal?: AbortSignal): Promise<void> {
-    const root = await this.#reload(this.#root, this.#createRoot());
-    signal?.throwIfAborted();
+    const root = this.#createRoot();
+    // The user may open and close folders of the old tree meanwhile. A further pass reads only those.
+    for (let toggles = -1; toggles !== this.#toggles; signal?.throwIfAborted()) {
+      toggles = this.#toggles;
+      await this.#reload(this.#root, root);
+    }
     this.#root = root;
     this.#rows = null;
   }
 
-  async #reload(old: Folder, folder: Folder): Promise<Folder> {
-    folder.isOpen = true;
+  async #reload(old: Folder, folder: Folder): Promise<void> {
     const wanted = old.children.length + (old.hasFailed ? 1 : 0);
-    do {
+    while (folder.rest.length > 0 && (folder.revision === 0 || folder.children.length < wanted)) {
       await this.more(folder);
-    } while (folder.rest.length > 0 && folder.children.length < wanted);
+    }
     const open = new Map<Bytes, Folder>();
     for (const child of old.children) {
       if (child.kind === 'folder' && child.isOpen) open.set(child.path, child);
     }
     for (const child of folder.children) {
-      const before = child.kind === 'folder' ? open.get(child.path) : undefined;
-      if (before !== undefined && child.kind === 'folder') await this.#reload(before, child);
+      if (child.kind !== 'folder') continue;
+      const before = open.get(child.path);
+      child.isOpen = before !== undefined;
+      if (before !== undefined) await this.#reload(before, child);
     }
-    return folder;
   }
 
   /** Creates the root folder. Its path is the prefix up to and including the last slash. */

@@ -2,6 +2,7 @@
 
 import { useMemo, useState } from 'preact/hooks';
 import { type Bytes, textOf } from './bytes.ts';
+import { copy } from './clipboard.ts';
 import { hunksOf } from './difference.ts';
 import { indented, tokensOf } from './json.ts';
 
@@ -23,22 +24,26 @@ function formsOf(value: Bytes): readonly Form[] {
     : ['json', 'text', 'bytes'];
 }
 
-/** Shows a value, with a choice of its formats. */
+/** Shows a value, with a choice of its formats. Copy takes it as it is stored. */
 export function Forms({ value }: { value: Bytes }) {
   const forms = useMemo(() => formsOf(value), [value]);
   const [wanted, setWanted] = useState<Form | null>(null);
   const form = wanted !== null && forms.includes(wanted) ? wanted : (forms[0] ?? 'text');
+  const [copied, setCopied] = useState<Bytes | null>(null);
   return (
     <>
-      {forms.length > 1 && (
-        <nav class="forms" aria-label="Format">
-          {forms.map((one) => (
+      <nav class="forms" aria-label="Format">
+        {forms.length > 1 &&
+          forms.map((one) => (
             <button type="button" aria-pressed={one === form} onClick={() => setWanted(one)}>
               {one}
             </button>
           ))}
-        </nav>
-      )}
+        <button type="button" class="copy" onClick={() => setCopied(copy(value) ? value : null)}>
+          {copied === value ? 'Copied' : 'Copy'}
+          {!forms.includes('text') && ' as base64'}
+        </button>
+      </nav>
       <Value value={value} form={form} />
     </>
   );

@@ -1,64 +1,28 @@
-/** The watch view: a live list of events, newest first. */
+/** The watch view: a live list of events, newest first. It keeps watching under other tabs. */
 
 import { useMemo, useState } from 'preact/hooks';
-import { type Bytes, bytesOf, type Span, shown, spanOf, within } from './bytes.ts';
-import { type Entry, Feed } from './feed.ts';
+import { type Bytes, bytesOf, type Span, shown, spanOf, textOf, within } from './bytes.ts';
+import { CHANGES_MAX, type Entry, Feed, type Snapshot } from './feed.ts';
 import type { Gateway } from './gateway.ts';
 import { type Ask, Progress, useQuery } from './query.tsx';
 
 interface WatchViewProps {
   readonly gateway: Gateway;
+  readonly isShown: boolean;
+  readonly prefix: Bytes;
+  readonly onPrefix: (prefix: Bytes) => void;
   readonly onSelect: (key: Bytes) => void;
 }
 
-export function WatchView({ gateway, onSelect }: WatchViewProps) {
-  const spans = useQuery(() => gateway.readable(), gateway);
-  const [prefix, setPrefix] = useState('');
-  const [isPaused, setPaused] = useState(false);
-  return (
-    <section class="pane wide" aria-label="Watch">
-      <header>
-        <input
-          type="search"
-          placeholder="Key prefix…"
-          aria-label="Key prefix"
-          value={prefix}
-          spellcheck={false}
-          autocapitalize="none"
-          onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
-        />
-        <button type="button" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
-          {isPaused ? 'Resume' : 'Pause'}
-        </button>
-      </header>
-      {spans.data === null ? (
-        <Progress of={spans} />
-      ) : (
-        <Changes
-          key={prefix}
-          gateway={gateway}
-          spans={within(spans.data, spanOf(bytesOf(prefix)))}
-          isPaused={isPaused}
-          onSelect={onSelect}
-        />
-      )}
-    </section>
-  );
-}
-
-interface ChangesProps extends WatchViewProps {
-  readonly spans: readonly Span[];
-  readonly isPaused: boolean;
-}
-
 /** Shows the entries once every range is watched, and at most once per frame. */
-function followAll(feed: Feed, spans: readonly Span[]): Ask<readonly Entry[]> {
+function followAll(feed: Feed, spans: readonly Span[] | null): Ask<Snapshot | null> {
   return async (show, signal) => {
+    if (spans === null) return null;
     const pending = new Set(spans);
     let frame = 0;
     const draw = (): void => {
       frame = 0;
-      show(feed.entries);
+      show(feed.snapshot);
     };
     const follow = (span: Span): Promise<never> => {
       const onChange = (): void => {
@@ -69,37 +33,60 @@ function followAll(feed: Feed, spans: readonly Span[]): Ask<readonly Entry[]> {
     };
     // Entries that await their frame must not be hidden by a failure.
     await Promise.all(spans.map(follow)).finally(() => frame !== 0 && draw());
-    return feed.entries;
+    return feed.snapshot;
   };
 }
 
-function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
-  const [feed] = useState(() => new Feed(gateway));
-  const query = useQuery(followAll(feed, spans), JSON.stringify(spans));
-  const latest = query.data ?? [];
-  const atPause = useMemo(() => latest, [isPaused]);
-  const entries = isPaused ? atPause : latest;
-  const waiting = (latest[0]?.id ?? -1) - (entries[0]?.id ?? -1);
-  const dropped = entries.at(-1)?.id ?? 0;
-  const isWaiting = query.data?.length === 0 && query.errorText === null && spans.length > 0;
+export function WatchView({ gateway, isShown, prefix, onPrefix, onSelect }: WatchViewProps) {
+  const readable = useQuery(() => gateway.readable(), gateway);
+  const spans = readable.data && within(readable.data, spanOf(prefix));
+  const feed = useMemo(() => new Feed(gateway), [prefix]);
+  const query = useQuery(followAll(feed, spans), JSON.stringify([prefix, spans]));
+  const [isPaused, setPaused] = useState(false);
+  const latest = query.data ?? feed.snapshot;
+  const atPause = useMemo(() => latest, [isPaused, feed]);
+  if (!isShown) return null;
+  const { entries, changes } = isPaused ? atPause : latest;
+  const waiting = latest.changes - changes;
+  const isWaiting = query.data?.entries.length === 0 && query.errorText === null;
   return (
-    <>
-      <Progress of={query} />
-      {spans.length === 0 && <p class="empty">You do not have permission to read these keys.</p>}
-      {isWaiting && <p class="empty">Waiting for a change.</p>}
+    <section class="pane wide" aria-label="Watch">
+      <header>
+        <input
+          type="search"
+          placeholder="Key prefix…"
+          aria-label="Key prefix"
+          value={textOf(prefix) ?? shown(prefix)}
+          spellcheck={false}
+          autocapitalize="none"
+          onInput={({ currentTarget }) => onPrefix(bytesOf(currentTarget.value))}
+        />
+        <button type="button" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
+          {isPaused ? 'Resume' : 'Pause'}
+        </button>
+      </header>
+      <Progress of={spans === null ? readable : query} />
+      {spans?.length === 0 && <p class="empty">You do not have permission to read these keys.</p>}
+      {isWaiting && spans?.length !== 0 && <p class="empty">Waiting for a change.</p>}
       {waiting > 0 && <p class="dim">{waiting.toLocaleString()} more since the pause.</p>}
+      {latest.gaps > 0 && (
+        <p class="trouble" role="status">
+          This watch has {latest.gaps === 1 ? 'a gap' : `${latest.gaps} gaps`}, so the list may be
+          incomplete.
+        </p>
+      )}
       <ol class="changes" aria-live="off">
         {entries.map((entry) => (
           <Row key={entry.id} entry={entry} onSelect={onSelect} />
         ))}
       </ol>
-      {dropped > 0 && (
+      {changes > CHANGES_MAX && (
         <p class="trouble">
-          The list keeps the last {entries.length} entries, and has dropped{' '}
-          {dropped.toLocaleString()}.
+          The list keeps the last {CHANGES_MAX} changes, and has dropped{' '}
+          {(changes - CHANGES_MAX).toLocaleString()}.
         </p>
       )}
-    </>
+    </section>
   );
 }
 

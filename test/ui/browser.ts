@@ -8,6 +8,7 @@ import {
   type Locator,
   type Page,
 } from 'playwright-core';
+import { expect, onTestFinished } from 'vitest';
 import { connect, type EtcdClient } from '../../src/client/client.ts';
 import { Program } from '../support/program.ts';
 
@@ -79,4 +80,34 @@ export async function show(browser: Browser, flags: readonly string[] = []): Pro
       await program.close();
     },
   };
+}
+
+/** Starts a member with auth, on which `app` may read `seen/`, and read and write `own/`. */
+export async function guardedMember(browser: Browser, flags: readonly string[] = []) {
+  const guarded = await show(browser, ['--bcrypt-cost=4', ...flags]);
+  onTestFinished(() => guarded.close());
+  const { auth } = guarded.client;
+  for (const name of ['root', 'app']) {
+    await auth.addUser(name, `${name}'s`);
+    await auth.addRole(name);
+    await auth.grantRole(name, name);
+  }
+  await auth.grantPermission('app', 'read', { prefix: 'seen/' });
+  await auth.grantPermission('app', 'readwrite', { prefix: 'own/' });
+  await auth.enable();
+  const root = connect(guarded.url, { username: 'root', password: "root's" });
+  onTestFinished(() => root.close());
+  await root.put('own/k', 'first');
+  const open = async (at: string): Promise<Page> => {
+    const page = await guarded.open(at);
+    await login(page, 'app');
+    return page;
+  };
+  return { root, open };
+}
+
+/** The rows of the Watch tab without their times, newest first. */
+export function expectRows(page: Page, rows: readonly unknown[]): Promise<void> {
+  const texts = () => page.locator('.changes li > :nth-child(2)').allTextContents();
+  return expect.poll(texts).toEqual(rows);
 }

@@ -7,7 +7,7 @@ import { afterAll, afterEach, expect, it, onTestFinished } from 'vitest';
 import { connect, type EtcdClient } from '../../src/client/client.ts';
 import { op } from '../../src/client/kv/txn.ts';
 import { Server } from '../support/server.ts';
-import { button, launch, login, show } from './browser.ts';
+import { button, expectRows, guardedMember, launch, login, show } from './browser.ts';
 
 const browser = await launch();
 const shown = await show(browser);
@@ -20,12 +20,6 @@ afterEach(async () => {
   await shown.closeWindows();
   await client.delete({ prefix: '' });
 });
-
-/** The rows of the Watch tab without their times, newest first. */
-function expectRows(page: Page, rows: readonly unknown[]): Promise<void> {
-  const texts = () => page.locator('.changes li > :nth-child(2)').allTextContents();
-  return expect.poll(texts).toEqual(rows);
-}
 
 function rendered(element: Locator): Promise<string> {
   return element.innerText();
@@ -47,7 +41,7 @@ async function openWatch() {
   const page = await shown.open('leases');
   const sockets: WebSocketRoute[] = [];
   let isCut = false;
-  await page.routeWebSocket('**/v3/watch', (socket) => {
+  await page.routeWebSocket('**/v3/watch?*', (socket) => {
     if (isCut) return void socket.close();
     sockets.push(socket);
     socket.connectToServer();
@@ -105,6 +99,24 @@ it('the Watch tab marks a gap after a compaction, and none after a plain reconne
   await expectStoredValues(page, client, 1);
 });
 
+it('a gap in the Watch tab outlasts 300 further changes, and is not counted as a change', async () => {
+  const { page, whileCut } = await openWatch();
+  await whileCut(async () => {
+    await client.put('lost', '');
+    await client.compact((await client.put('kept', '')).revision);
+  });
+  await page.getByText('This watch has a gap').waitFor();
+  for (let i = 0; i < 4; i++) {
+    const puts = Array.from({ length: 100 }, (_, j) => op.put(`${i}/${j}`, ''));
+    const txn = client.txn().do(...puts);
+    await txn.commit();
+  }
+  await page.getByText('keeps the last 300 changes, and has dropped 101.').waitFor();
+  expect(await page.locator('.changes li').count()).toBe(301);
+  expect(await page.locator('.changes li').last().textContent()).toContain('were compacted');
+  expect(await page.getByText('This watch has a gap').isVisible()).toBe(true);
+});
+
 it('the Watch tab marks a gap after dev was killed, whether the new store is behind or ahead', async () => {
   const { page, whileCut } = await openWatch();
   const gap = expect.stringContaining('Changes may be missing: the store was replaced');
@@ -139,7 +151,7 @@ it('the Watch tab says how many changes a pause has dropped, and shows long text
   await page.getByText('400 more since the pause.').waitFor();
   expect(await page.getByText('has dropped').count()).toBe(0);
   await button(page, 'Resume').click();
-  await page.getByText('keeps the last 300 entries, and has dropped 101.').waitFor();
+  await page.getByText('keeps the last 300 changes, and has dropped 101.').waitFor();
   expect(await client.count({ prefix: '' })).toBe(300 + 101);
   await expectStoredValues(page, client, 3);
 });
@@ -204,6 +216,22 @@ it('History shows the real difference of values with CRLF, and of long ones', as
   expect(await page.locator('ins').textContent()).toBe(`+ ${await client.get('k')}\n`);
 });
 
+it('History shows an old value whole, and copies it as it is stored', async () => {
+  const lines = Array.from({ length: 40 }, (_, i) => `line ${i} é\r\n`).join('');
+  await client.put('k', `${lines}first`);
+  const { revision } = await client.put('k', `${lines}second`);
+  await client.put('k', 'latest');
+  const page = await openHistory('k');
+  await page.getByRole('button', { name: `revision ${revision} ` }).click();
+  await page.getByText('⋯ 34 lines').waitFor();
+  await button(page, 'Contents').click();
+  await expect.poll(() => page.locator('.value').textContent()).toBe(`${lines}second`);
+  await button(page, 'Copy').click();
+  await button(page, 'Copied').waitFor();
+  await page.context().grantPermissions(['clipboard-read']);
+  expect(await page.evaluate('navigator.clipboard.readText()')).toBe(`${lines}second`);
+});
+
 it('the Leases tab reaches every lease, and shows IDs as etcdctl does', async () => {
   const ids = Array.from({ length: 101 }, (_, i) => BigInt(i + 1));
   await Promise.all(ids.map((id) => client.rpc.leaseGrant({ id, ttl: 600 })));
@@ -224,32 +252,8 @@ it('a search without results says so', async () => {
   await page.getByText('There are no keys with the prefix nothing.').waitFor();
 });
 
-/** Starts a member with auth, on which `app` may read `seen/`, and read and write `own/`. */
-async function guardedMember(flags: readonly string[] = []) {
-  const guarded = await show(browser, ['--bcrypt-cost=4', ...flags]);
-  onTestFinished(() => guarded.close());
-  const { auth } = guarded.client;
-  for (const name of ['root', 'app']) {
-    await auth.addUser(name, `${name}'s`);
-    await auth.addRole(name);
-    await auth.grantRole(name, name);
-  }
-  await auth.grantPermission('app', 'read', { prefix: 'seen/' });
-  await auth.grantPermission('app', 'readwrite', { prefix: 'own/' });
-  await auth.enable();
-  const root = connect(guarded.url, { username: 'root', password: "root's" });
-  onTestFinished(() => root.close());
-  await root.put('own/k', 'first');
-  const open = async (at: string): Promise<Page> => {
-    const page = await guarded.open(at);
-    await login(page, 'app');
-    return page;
-  };
-  return { root, open };
-}
-
 it('no idle tab adds a Raft entry', async () => {
-  const { root, open } = await guardedMember();
+  const { root, open } = await guardedMember(browser);
   await root.put('own/k', 'leased', { lease: await root.lease(600) });
   const tabs = {
     [`keys/${encodeURIComponent('own/k')}`]: 'expires in',
@@ -273,7 +277,7 @@ it('no idle tab adds a Raft entry', async () => {
 });
 
 it('an open key shows the refusal once its prefix is revoked, and cannot be saved', async () => {
-  const { root, open } = await guardedMember();
+  const { root, open } = await guardedMember(browser);
   const page = await open(`keys/${encodeURIComponent('own/k')}`);
   await button(page, 'Edit').click();
   await page.locator('textarea').fill('mine');
@@ -290,7 +294,7 @@ it('an open key shows the refusal once its prefix is revoked, and cannot be save
 });
 
 it('a revocation without permission shows the refusal, and so does a revoked prefix', async () => {
-  const { root, open } = await guardedMember();
+  const { root, open } = await guardedMember(browser);
   await root.put('seen/k', 'leased', { lease: await root.lease(600) });
   const page = await open('leases');
   await button(page, 'Revoke').click();
@@ -317,12 +321,12 @@ it('a revocation without permission shows the refusal, and so does a revoked pre
   await page.getByText('You do not have permission to read any keys.').waitFor();
 });
 
-it('an outdated JWT leads to a login, which keeps a draft for the same user only', async () => {
+it('an outdated JWT leads to a login, which keeps a draft, and asks before another user discards it', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'ui-jwt-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const key = join(directory, 'key');
   await writeFile(key, 'k'.repeat(64));
-  const { root, open } = await guardedMember([
+  const { root, open } = await guardedMember(browser, [
     `--auth-token=jwt,sign-method=HS256,priv-key=${key}`,
   ]);
   const page = await open(`keys/${encodeURIComponent('own/k')}`);
@@ -341,7 +345,14 @@ it('an outdated JWT leads to a login, which keeps a draft for the same user only
   expect(await root.get('own/k')).toBe('second');
 
   await saveWithOldToken('third');
+  const refusal = page.waitForEvent('dialog').then((dialog) => dialog.dismiss());
   await login(page, 'root');
+  await refusal;
+  await button(page, 'Log in').waitFor();
+  expect(await page.locator('textarea').inputValue()).toBe('third');
+  page.once('dialog', (dialog) => void dialog.accept());
+  await login(page, 'root');
+  await button(page, 'Log out root').waitFor();
   await page.locator('.value', { hasText: 'second' }).waitFor();
   expect(await page.locator('textarea').count()).toBe(0);
 

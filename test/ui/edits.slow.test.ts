@@ -2,7 +2,7 @@
 import type { Page, Route } from 'playwright-core';
 import { afterAll, afterEach, expect, it } from 'vitest';
 import { connect } from '../../src/client/client.ts';
-import { button, launch, show } from './browser.ts';
+import { button, launch, PHONE, show } from './browser.ts';
 
 const browser = await launch();
 const shown = await show(browser);
@@ -24,8 +24,8 @@ async function expectStored(key: string, value: string | Buffer): Promise<void> 
   await expect.poll(async () => (await client.find(key))?.bytes).toEqual(Buffer.from(value));
 }
 
-async function edit(key: string): Promise<Page> {
-  const page = await shown.open(`keys/${key}`);
+async function edit(key: string, device?: typeof PHONE): Promise<Page> {
+  const page = await shown.open(`keys/${key}`, device);
   await button(page, 'Edit').click();
   await editor(page).waitFor();
   return page;
@@ -107,6 +107,157 @@ it('Overwrite saves with one click and keeps the lease that the key has now', as
   await button(page, 'Overwrite').click();
   await expectStored('k', 'mine');
   expect((await client.find('k'))?.lease).toBe(lease.id);
+});
+
+it('Overwrite applies only to the version whose difference the banner shows', async () => {
+  await client.put('k', 'first');
+  const page = await edit('k');
+  await editor(page).fill('mine');
+  const added = () => page.getByLabel('Conflict').locator('ins').textContent();
+  await client.put('k', 'second');
+  await page.getByRole('alert').getByText('The key was modified').waitFor();
+  expect(await added()).toBe('+ second\n');
+
+  // The next change arrives while the request is on its way.
+  const overtake = async (route: Route): Promise<void> => {
+    await client.put('k', 'third');
+    await route.continue();
+  };
+  await page.route('**/kv/txn', overtake, { times: 1 });
+  await button(page, 'Overwrite').click();
+  await page.getByText('not saved: the key was modified').waitFor();
+  await page.getByRole('alert').getByText('changed again').waitFor();
+  expect([await added(), await button(page, 'Overwrite').isDisabled()]).toEqual([
+    '+ second\n',
+    true,
+  ]);
+
+  await button(page, 'Show the latest change').click();
+  await expect.poll(added).toBe('+ third\n');
+  await client.put('k', 'fourth');
+  await page.getByRole('alert').getByText('changed again').waitFor();
+  await button(page, 'Overwrite').click({ force: true });
+  await button(page, 'Show the latest change').click();
+  await expect.poll(added).toBe('+ fourth\n');
+  expect(await client.get('k')).toBe('fourth');
+  await button(page, 'Overwrite').click();
+  await expectStored('k', 'mine');
+});
+
+it.each([
+  ['changed', () => client.put('k', 'theirs'), 'theirs'],
+  ['deleted', () => client.delete('k'), null],
+])(
+  'a key or a tap that is meant for Save only saves, if the key has just been %s',
+  async (_, change, left) => {
+    for (const isTap of [false, true]) {
+      await client.put('k', 'first');
+      const page = await edit('k', PHONE);
+      await editor(page).fill('mine');
+      const { x = 0, y = 0 } = (await button(page, 'Save').boundingBox()) ?? {};
+      await change();
+      await page.getByLabel('Conflict').waitFor();
+      if (isTap) {
+        // The pane may have moved, but no part of the banner has come to that place.
+        const banner = await page.getByLabel('Conflict').getByRole('button').boundingBox();
+        expect(banner?.y).toBeGreaterThan(y + 80);
+        await page.touchscreen.tap(x + 20, y + 5);
+        await button(page, 'Save').tap();
+      } else {
+        await page.keyboard.press('Tab');
+        await page.keyboard.press('Enter');
+      }
+      await page.getByText('not saved: the key was modified').waitFor();
+      expect(await client.get('k')).toBe(left);
+    }
+  },
+);
+
+it('"Create again" offers a TTL of 0 only if the deleted version had no lease', async () => {
+  await client.put('k', 'first');
+  const page = await edit('k');
+  const ttl = () => page.getByLabel('Expires after').inputValue();
+  await client.delete('k');
+  await expect.poll(ttl).toBe('0');
+  const lease = await client.lease(600);
+  await client.put('k', 'theirs', { lease });
+  await lease.revoke();
+  await page.getByText('The key and its lease are gone.').waitFor();
+  expect(await ttl()).toBe('');
+});
+
+it('Delete says so if History shows an older version than the one that it deletes', async () => {
+  const first = await client.put('k', 'first');
+  const page = await shown.open('keys/k');
+  await button(page, 'History').click();
+  await page.getByRole('button', { name: `revision ${first.revision} ` }).click();
+  await button(page, 'Delete').click();
+  expect(await page.locator('.sure').textContent()).not.toContain('newer');
+  await button(page, 'Cancel').click();
+  const { revision } = await client.put('k', 'unseen');
+  await page.getByRole('button', { name: `revision ${revision} ` }).waitFor();
+  await button(page, 'Delete').click();
+  await page.getByText(`a newer version than the one shown: revision ${revision}.`).waitFor();
+});
+
+it.each([
+  ['CRLF', 'à\r\nb\r\n'],
+  ['mixed line breaks', 'a\r\nb\nc\r'],
+])('copy, cut and paste within a value with %s keep its bytes', async (_, value) => {
+  await client.put('k', value);
+  const page = await edit('k');
+  for (const keys of ['A', 'C', 'V', 'A', 'X', 'V', 'V'])
+    await editor(page).press(`Control+${keys}`);
+  await button(page, 'Save').click();
+  await expectStored('k', value + value);
+});
+
+it('Undo and Redo restore the line breaks that a paste has changed, and the text before Indent', async () => {
+  await client.put('k', '[1,\r\n2]');
+  const page = await edit('k');
+  const shownAs = async () => [
+    await page.locator('label:has(textarea)').evaluate((label) => label.firstChild?.textContent),
+    await editor(page).inputValue(),
+  ];
+  const first = ['Value (CRLF line endings)', '[1,\n2]'];
+  await editor(page).press('Control+A');
+  await paste(page, '[3,\n4]');
+  await expect.poll(shownAs).toEqual(['Value', '[3,\n4]']);
+  await page.keyboard.type('x');
+  for (const [keys, expected] of [
+    ['Z', ['Value', '[3,\n4]']],
+    ['Z', first],
+    ['Shift+Z', ['Value', '[3,\n4]']],
+    ['Z', first],
+  ]) {
+    await editor(page).press(`Control+${keys}`);
+    await expect.poll(shownAs).toEqual(expected);
+  }
+  await button(page, 'Indent').click();
+  await editor(page).press('Control+Z');
+  await button(page, 'Save').click();
+  await expect.poll(async () => (await client.find('k'))?.version).toBe(2);
+  await expectStored('k', '[1,\r\n2]');
+});
+
+it('the error of a failed Delete or Save goes away when the user carries on', async () => {
+  await client.put('k', 'first');
+  const page = await shown.open('keys/k');
+  await button(page, 'Delete').click();
+  await client.put('k', 'second');
+  await page.locator('.value', { hasText: 'second' }).waitFor();
+  await button(page, 'Delete').click();
+  await page.getByText('not deleted').waitFor();
+  await button(page, 'Edit').click();
+  await button(page, 'base64').click();
+  await page.getByLabel('Value (base64)').fill('!');
+  await button(page, 'Save').click();
+  await page.getByText('not valid base64').waitFor();
+  await editor(page).fill(btoa('third'));
+  await page.getByText('not valid base64').waitFor({ state: 'detached' });
+  await button(page, 'Save').click();
+  await editor(page).waitFor({ state: 'detached' });
+  expect(await page.getByRole('alert').count()).toBe(0);
 });
 
 it('the editor stores pasted line breaks as they are, and keeps a lone CR', async () => {
@@ -212,6 +363,7 @@ it('leaving a changed draft needs a confirmation, and leaving an unchanged one d
     () => button(page, 'New').click(),
     () => page.evaluate('history.back()'),
     () => editor(page).press('Escape'),
+    () => button(page, 'Cancel').click(),
     () => page.evaluate('location.reload()'),
   ];
   for (const [i, leave] of ways.entries()) {

@@ -4,7 +4,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { freeAddresses } from '../support/member-flags.ts';
 import { ProcessCluster } from '../support/process-cluster.ts';
-import { launch } from './browser.ts';
+import { launch, login } from './browser.ts';
 
 /** Only the built package has the files of the UI. */
 const built: typeof import('../../src/index.ts') = createRequire(import.meta.url)(
@@ -67,6 +67,35 @@ it('the web UI does not count a learner toward fault tolerance, and shows "unkno
   await page.route('**/metrics', (route) => route.fulfill({ status: 403 }));
   await page.getByText('Cannot read /metrics: HTTP status 403').waitFor();
   expect(await page.locator('.state b').textContent()).toBe('unknown');
+});
+
+it('the web UI of a learner links to the voters, and shows the keys after the promotion', async () => {
+  await using cluster = await built.startCluster(1, { extUi: true, seed: { kept: 'its value' } });
+  const learner = await cluster.addMember({ isLearner: true });
+  const [page, staying] = [await open(learner.clientUrls[0]), await open(learner.clientUrls[0])];
+  await page.goto(`${learner.clientUrls[0]}/ui/#keys/kept`);
+  await page.reload();
+  await page.getByRole('heading', { name: 'This member is a learner' }).waitFor();
+  await page.getByRole('link', { name: 'm1' }).click();
+  await page.locator('.value', { hasText: 'its value' }).waitFor();
+  await staying.getByRole('link', { name: 'm1' }).waitFor();
+  await cluster.promoteMember(learner.name);
+  await expectShown(staying, /healthy/, 'No failure is tolerated.', []);
+});
+
+it('with auth, a learner names the voters only to a user, and serves nothing else', async () => {
+  await using cluster = await built.startCluster(1, { extUi: true, auth: true });
+  await cluster.client.auth.addUser('app', "app's");
+  const [url] = (await cluster.addMember({ isLearner: true })).clientUrls;
+  const refusalOf = async (path: string) =>
+    (await fetch(`${url}/v3/${path}`, { method: 'POST', body: '{"key":"aw=="}' })).text();
+  expect(await refusalOf('cluster/member/list?web-ui')).toContain('user name is empty');
+  expect(await refusalOf('cluster/member/list')).toContain('not supported for learner');
+  expect(await refusalOf('kv/range?web-ui')).toContain('not supported for learner');
+  const page = await open(url);
+  await page.getByText('Log in to see the voting members.').waitFor();
+  await login(page, 'app');
+  await page.getByRole('link', { name: 'm1' }).waitFor();
 });
 
 async function expectAlerts(page: Page, texts: readonly string[]): Promise<void> {

@@ -157,7 +157,7 @@ it('the web UI shows "Waiting for a change" only once its watch is open, and mis
   const page = await shown.open();
   const sockets: WebSocketRoute[] = [];
   const requests: string[] = [];
-  await page.routeWebSocket('**/v3/watch', (socket) => {
+  await page.routeWebSocket('**/v3/watch?*', (socket) => {
     sockets.push(socket);
     socket.onMessage((request) => requests.push(String(request)));
   });

@@ -32,7 +32,7 @@ import { isPatroni, versionForPatroni } from './patroni.ts';
 import { isPatroniCall, type Learner, serveOnLearner } from './patroni-on-learner.ts';
 import { adaptExchange } from './plain-http2.ts';
 import { allowedOrigin, type PageRules, pageRefusal } from './web-pages.ts';
-import { WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
+import { WEB_UI_CALLS_ON_LEARNER, WEB_UI_OFF, WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 /** Handles everything under `/v2/`. */
@@ -137,7 +137,8 @@ function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise
     deps.pageRules.hasCertAuth && client.isSecure
       ? userHeader(request, certificateUser)
       : corsHeaders(allowedOrigin(deps.pageRules, request.headers.origin));
-  const exchange = { ...bare, common, isStrict: deps.isStrict, certificateUser };
+  const mayUseLearner = deps.page.size > 0 && WEB_UI_CALLS_ON_LEARNER.includes(request.url ?? '');
+  const exchange = { ...bare, common, isStrict: deps.isStrict, certificateUser, mayUseLearner };
   if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
   if (deps.learner?.isLearner && isPatroniCall(request)) {
     return serveOnLearner(deps.learner, exchange, (admitted) => route(deps, scope, admitted));
@@ -294,7 +295,8 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
   }
   if (scope === 'client' && deps.page.has(path === '/' ? WEB_UI_PATH : `${path}/`)) {
-    return redirect(exchange, WEB_UI_PATH);
+    // The location is relative, because a proxy may serve the member under a path of its own.
+    return redirect(exchange, `.${WEB_UI_PATH}`);
   }
   if (scope === 'client' && deps.page.size === 0 && [path, `${path}/`].includes(WEB_UI_PATH)) {
     return respondText(exchange, 404, WEB_UI_OFF);

@@ -16,6 +16,14 @@ export type WebUiFiles = ReadonlyMap<string, WebUiFile>;
 
 export const WEB_UI_PATH = '/ui/';
 
+/** The query with which the UI marks the calls that need other rules than etcd's. */
+export const WEB_UI_QUERY = '?web-ui';
+
+/** The UI's calls that a learner serves, so that its page can link to the voting members. */
+export const WEB_UI_CALLS_ON_LEARNER = ['/v3/auth/authenticate', '/v3/cluster/member/list'].map(
+  (path) => path + WEB_UI_QUERY,
+);
+
 export const WEB_UI_OFF = '404 page not found; the web UI is off: start etcd with --ext-ui\n';
 
 const TYPES: Readonly<Record<string, string>> = {

@@ -19,6 +19,7 @@ import { unsandboxed } from '../../base/unsandboxed.ts';
 import { streamErrorBody } from './gateway-errors.ts';
 import { UnsentLines } from './http-exchange.ts';
 import type { LineSink } from './json-lines.ts';
+import { WEB_UI_QUERY } from './web-ui.ts';
 
 const CLOSE_NORMAL = 1000;
 const FINAL_TEXT_FRAME = 0x81;
@@ -49,11 +50,12 @@ export function isWebSocket({ method, headers }: IncomingMessage): boolean {
 
 /**
  * Browsers cannot set headers on a WebSocket. As in etcd, the token is therefore read from a cookie
- * or, failing that, from the subprotocol.
+ * or, failing that, from the subprotocol. The web UI sets no cookie, so one that comes with its
+ * requests belongs to another application on the host.
  */
-export function webSocketToken({ headers }: IncomingMessage): string | null {
+export function webSocketToken({ headers, url }: IncomingMessage): string | null {
   const cookie = /(?:^|;\s*)token=([^;]*)/.exec(headers.cookie ?? '')?.[1];
-  if (cookie !== undefined) return `Bearer ${cookie}`;
+  if (cookie !== undefined && !url?.endsWith(WEB_UI_QUERY)) return `Bearer ${cookie}`;
   const token = /Bearer,(.*)/.exec(headers['sec-websocket-protocol'] ?? '')?.[1];
   return token === undefined ? null : `Bearer ${token.trim()}`;
 }

@@ -1,0 +1,108 @@
+/** Shows what has happened to a key since its edit began, and offers to save all the same. */
+
+import { useState } from 'preact/hooks';
+import type { Gateway, KeyValue } from './gateway.ts';
+import { Alert, isFirstPress } from './parts.tsx';
+import { type Action, useQuery } from './query.tsx';
+import { Difference } from './value.tsx';
+
+interface ConflictProps {
+  readonly gateway: Gateway;
+  /** The key when the edit began. Null stands for a key that does not exist. */
+  readonly seen: KeyValue | null;
+  readonly current: KeyValue | null;
+  /** The version that was deleted, if it is known. */
+  readonly deleted: KeyValue | null;
+  readonly action: Action;
+  readonly onSave: (replaced: KeyValue | null, ttl: number) => void;
+}
+
+export function Conflict(props: ConflictProps) {
+  const { seen, current, action, onSave } = props;
+  // Only the user moves on to a later version, so that Overwrite erases nothing unseen.
+  const [shown, setShown] = useState(current);
+  const showLatest = (): void => {
+    setShown(current);
+    action.clearError();
+  };
+  if (current === null) return <Deleted {...props} />;
+  return (
+    // The editor's own write arrives here too, before its response.
+    <section class="conflict" aria-label="Conflict" hidden={action.isBusy}>
+      <Alert text={changeText(seen, shown)} />
+      {shown !== null && (
+        <>
+          <Difference key={shown.revision} before={seen?.value ?? null} after={shown.value} />
+          <button
+            type="button"
+            class="danger"
+            disabled={shown.revision !== current.revision}
+            onClick={(event) => isFirstPress(event) && onSave(shown, 0)}
+          >
+            Overwrite
+          </button>
+        </>
+      )}
+      {shown?.revision !== current.revision && (
+        <>
+          <Alert text="The key has changed again since then." />
+          <button type="button" onClick={showLatest}>
+            Show the latest change
+          </button>
+        </>
+      )}
+    </section>
+  );
+}
+
+function changeText(seen: KeyValue | null, shown: KeyValue | null): string {
+  if (shown === null) return 'The key was deleted while you were editing.';
+  const lease = shown.lease === '0' ? 'no' : 'a new';
+  if (seen === null) {
+    return `The key was created while you were editing. It has ${lease} lease, and Overwrite does not change that.`;
+  }
+  const text = 'The key was modified while you were editing.';
+  return shown.lease === seen.lease ? text : `${text} It now has ${lease} lease.`;
+}
+
+function Deleted({ gateway, seen, deleted, action, onSave }: ConflictProps) {
+  const lease = (deleted ?? seen)?.lease ?? '0';
+  const { data: isLeaseGone } = useQuery(
+    async () => lease !== '0' && (await gateway.lease(lease, false)).left < 0,
+    lease,
+  );
+  const [typed, setTyped] = useState<string | null>(null);
+  // A key that may have had a lease must not come back without one, unless the user types the 0.
+  const ttl = typed ?? (seen?.lease === '0' && deleted?.lease === '0' ? '0' : '');
+  return (
+    <form
+      class="conflict"
+      aria-label="Conflict"
+      hidden={action.isBusy}
+      onSubmit={(event) => {
+        event.preventDefault();
+        onSave(null, Number(ttl));
+      }}
+    >
+      <Alert text={isLeaseGone ? 'The key and its lease are gone.' : changeText(seen, null)} />
+      <TtlField ttl={ttl} onInput={setTyped} />
+      <button type="submit">Create again</button>
+    </form>
+  );
+}
+
+export function TtlField({ ttl, onInput }: { ttl: string; onInput: (ttl: string) => void }) {
+  return (
+    <label class="inline">
+      Expires after{' '}
+      <input
+        type="number"
+        min="0"
+        required
+        value={ttl}
+        onInput={({ currentTarget }) => onInput(currentTarget.value)}
+      />{' '}
+      seconds (0 = never)
+    </label>
+  );
+}
