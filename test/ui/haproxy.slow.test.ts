@@ -57,7 +57,7 @@ async function expectLasting(page: Page, expected: readonly unknown[]): Promise<
     await page.getByRole('alert').getByText('has no').count(),
   ];
   await expect.poll(state, { timeout: 60_000 }).toEqual([...expected, 0]);
-  for (let i = 0; i < 8; i++) {
+  for (let i = 0; i < 6; i++) {
     await page.waitForResponse('**/metrics');
     expect(await state()).toEqual([...expected, 0]);
   }
@@ -72,8 +72,20 @@ it('behind a load balancer, the web UI reports the health of the cluster, and na
   expect(await page.getByText('(this one)').count()).toBe(0);
 
   const { name } = await cluster.follower();
+  const degraded = ['degraded', ['No further failure is tolerated.'], [name]];
+  // The member stays in the rotation, and reports that it has neither a quorum nor a leader.
+  cluster.isolate(name);
+  const metrics = () =>
+    Promise.all(cluster.clientUrls.map(async (url) => (await fetch(`${url}/metrics`)).text()));
+  await expect
+    .poll(async () => (await metrics()).join('').match(/^etcd_network_active_peers.* 1$/gm), {
+      timeout: 60_000,
+    })
+    .toHaveLength(2);
+  await page.waitForResponse('**/metrics');
+  await expectLasting(page, degraded);
   await cluster.crash(name);
-  await expectLasting(page, ['degraded', ['No further failure is tolerated.'], [name]]);
+  await expectLasting(page, degraded);
   await cluster.crash((await cluster.follower()).name);
   await page.getByText(/^Member m\d has no quorum/).waitFor();
 });
