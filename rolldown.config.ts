@@ -20,6 +20,7 @@ const inject: Record<string, [module: string, name: string]> = {
 /** `entries` maps file names in dist/ to modules in src/. */
 function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, string>) {
   const input = Object.entries(entries).map(([file, module]) => [file, `src/${module}.ts`]);
+  const isLibrary = /^(index|vitest)/.test(name);
   return {
     input: Object.fromEntries(input),
     platform: 'node',
@@ -27,7 +28,9 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
       (dependency) => new RegExp(`^${dependency}(/|$)`),
     ),
     checks: { ineffectiveDynamicImport: false }, // Lazy in one program, eager in another.
-    transform: { target: 'node26', inject },
+    // An older Node must parse the library to be refused, and so must a user's bundler. This target
+    // replaces only `using`.
+    transform: { target: isLibrary ? 'es2025' : 'node26', inject },
     output: {
       dir: 'dist',
       format,
@@ -43,7 +46,7 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
         codegen: { asciiOnly: true, removeWhitespace: false },
       },
       // The programs' maps let a log name the source files. Those of the library would add 5 MB.
-      sourcemap: !/^(index|vitest)/.test(name),
+      sourcemap: !isLibrary,
       sourcemapExcludeSources: true,
     },
   } satisfies RolldownOptions;

@@ -2,6 +2,7 @@
 
 import { isatty } from 'node:tty';
 import { AssertionError } from './base/assert.ts';
+import { errorCode, errorMessage } from './base/errors.ts';
 import { PACKAGE_VERSION, SERVER_VERSION, STORAGE_FORMAT } from './base/version.ts';
 import { DiscoveryError } from './cluster/first-start.ts';
 import { logSettings, parseCommandLine } from './config/command-line.ts';
@@ -236,15 +237,15 @@ const PLAIN_ERRORS: ReadonlySet<string> = new Set([
 ]);
 
 function textOf(error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
-  const isDenied = (error as NodeJS.ErrnoException).code === 'EACCES';
+  if (!Error.isError(error)) return String(error);
+  const isDenied = errorCode(error) === 'EACCES';
   return isDenied || PLAIN_ERRORS.has(error.name) ? error.message : (error.stack ?? error.message);
 }
 
 main().catch((error: unknown) => {
   // Mimic a Go panic: print the message and stack, and exit with code 2.
-  const stack = error instanceof Error ? `\n\n${error.stack ?? ''}` : '';
-  const text = `panic: ${error instanceof Error ? error.message : error}${stack}\n`;
+  const stack = Error.isError(error) ? `\n\n${error.stack ?? ''}` : '';
+  const text = `panic: ${errorMessage(error)}${stack}\n`;
   standardQueue(STDERR).write(Buffer.from(text), () => undefined);
   process.exit(2);
 });

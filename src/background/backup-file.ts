@@ -3,6 +3,8 @@
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, stat, statfs } from 'node:fs/promises';
 import { allBuckets } from '../base/buckets.ts';
+import { closing } from '../base/closing.ts';
+import { errorMessage } from '../base/errors.ts';
 import type { SnapshotImage } from '../base/ports.ts';
 import { readInOrder } from '../bbolt/in-order.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
@@ -30,29 +32,25 @@ export async function writeBackup(
   image: SnapshotImage,
   ownDirs: readonly string[],
 ): Promise<Buffer> {
-  const file = await open(path, 'wx', OWNER_ONLY);
-  try {
-    const isShared = await sharesFileSystem(file, ownDirs);
-    const hash = createHash('sha256');
-    let written = 0;
-    let syncedAt = 0;
-    for await (const chunk of image.read()) {
-      // Recheck the free space after every sync, since other writers share this file system.
-      if (isShared && written === syncedAt) await checkSpace(path, image.bytes - written);
-      hash.update(chunk);
-      await file.writeFile(chunk);
-      written += chunk.length;
-      if (written - syncedAt < SYNC_BYTES) continue;
-      await fdatasync(file);
-      syncedAt = written;
-    }
-    const digest = hash.digest();
-    await file.writeFile(digest);
-    await fsync(file);
-    return digest;
-  } finally {
-    await file.close();
+  await using file = closing(await open(path, 'wx', OWNER_ONLY));
+  const isShared = await sharesFileSystem(file, ownDirs);
+  const hash = createHash('sha256');
+  let written = 0;
+  let syncedAt = 0;
+  for await (const chunk of image.read()) {
+    // Recheck the free space after every sync, since other writers share this file system.
+    if (isShared && written === syncedAt) await checkSpace(path, image.bytes - written);
+    hash.update(chunk);
+    await file.writeFile(chunk);
+    written += chunk.length;
+    if (written - syncedAt < SYNC_BYTES) continue;
+    await fdatasync(file);
+    syncedAt = written;
   }
+  const digest = hash.digest();
+  await file.writeFile(digest);
+  await fsync(file);
+  return digest;
 }
 
 async function sharesFileSystem(file: FileHandle, dirs: readonly string[]): Promise<boolean> {
@@ -102,7 +100,7 @@ export async function verifyBackup(
       throw new Error('SHA-256 mismatch');
     }
   } catch (cause) {
-    throw new Error(`verifying ${path}: ${(cause as Error).message}`, { cause });
+    throw new Error(`verifying ${path}: ${errorMessage(cause)}`, { cause });
   } finally {
     await file.close();
   }

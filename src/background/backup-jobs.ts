@@ -6,6 +6,7 @@
 
 import { constants, setPriority } from 'node:os';
 import { fileURLToPath } from 'node:url';
+import { errorMessage } from '../base/errors.ts';
 import { type Engine, type EngineSnapshot, pause } from '../base/ports.ts';
 import { memberClock } from '../platform/clock.ts';
 import { openImage, type Pace } from '../replica/snapshot/snapshot-file.ts';
@@ -112,9 +113,9 @@ export async function runJob({ path, source }: Job): Promise<JobResult> {
     await writeAndVerify(View.of(source.files), path, source.ownDirs, pace);
     return true;
   } catch (error) {
-    if (!isCorrupt(error)) return { reason: (error as Error).message };
+    if (!isCorrupt(error)) return { reason: errorMessage(error) };
     const { cause } = error;
-    const reason = cause instanceof Error ? cause.message : String(cause);
+    const reason = errorMessage(cause);
     const failure = { damaged: error.path, reason };
     return error instanceof LostValueError ? { ...failure, lost: error.lost } : failure;
   }

@@ -5,7 +5,7 @@
  */
 
 import { randomBytes } from 'node:crypto';
-import { errors } from '../base/errors.ts';
+import { errorMessage, errors } from '../base/errors.ts';
 import { type Clock, type Disk, type Engine, pause } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import { AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -106,7 +106,7 @@ export class Backups {
       if (this.#stop.signal.aborted) return;
       this.#dueMs = clock.monotonic() + Math.min(intervalMs, RETRY_MS);
       metrics.failures.with({}).inc();
-      log.error('backup failed', { dir, error: (error as Error).message });
+      log.error('backup failed', { dir, error: errorMessage(error) });
     }
   }
 
@@ -148,7 +148,7 @@ export class Backups {
       log.warn('the backup lacks any v2 data that other members have: this one may have missed it');
     }
     const failed = (error: unknown): void =>
-      log.warn('failed to delete an old backup', { error: (error as Error).message });
+      log.warn('failed to delete an old backup', { error: errorMessage(error) });
     await directory.prune(config.extBackupRetention, failed).catch(failed);
   }
 

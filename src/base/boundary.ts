@@ -7,7 +7,7 @@
  * be applied.
  */
 
-import { EtcdError, errors } from './errors.ts';
+import { EtcdError, errors, firstError } from './errors.ts';
 
 /** A logged error and its stack are truncated to this many characters. */
 const TEXT_LENGTH_MAX = 8192;
@@ -32,11 +32,12 @@ export class Boundary {
   /** Logs and counts an exception. `where` must be a fixed label, never client input. */
   report(where: string, error: unknown): void {
     this.#counts.set(where, (this.#counts.get(where) ?? 0) + 1);
-    this.#log.error('unexpected error', { where, error: textOf(error) });
+    this.#log.error('unexpected error', { where, error: textOf(firstError(error)) });
   }
 
   /** Returns an `EtcdError` unchanged. Reports any other error and returns `errors.internal`. */
-  toClientError(where: string, error: unknown): EtcdError {
+  toClientError(where: string, thrown: unknown): EtcdError {
+    const error = firstError(thrown);
     if (error instanceof EtcdError) return error;
     this.report(where, error);
     return errors.internal;
@@ -105,6 +106,6 @@ export class Boundary {
 }
 
 function textOf(error: unknown): string {
-  const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
+  const text = Error.isError(error) ? (error.stack ?? error.message) : String(error);
   return text.slice(0, TEXT_LENGTH_MAX);
 }

@@ -176,6 +176,27 @@ export const errors = {
   internal: new EtcdError(Code.INTERNAL, 'etcdserver: internal error'),
 } as const;
 
+/**
+ * If a cleanup by `using` or a stack fails after an earlier error, both come in a `SuppressedError`,
+ * which has neither their class nor their code. Returns the earliest error, which is the cause.
+ */
+export function firstError(error: unknown): unknown {
+  return error instanceof SuppressedError ? firstError(error.suppressed) : error;
+}
+
+export function rethrowFirst(error: unknown): never {
+  throw firstError(error);
+}
+
+/** `Error.isError` also recognizes Node's own errors under Jest, unlike `instanceof Error`. */
 export function errorMessage(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  const first = firstError(error);
+  return Error.isError(first) ? first.message : String(first);
+}
+
+/** Returns the code of a system error or one of Node's, such as `ENOENT`. */
+export function errorCode(error: unknown): string | undefined {
+  const first = firstError(error);
+  const code = Error.isError(first) && 'code' in first ? first.code : undefined;
+  return typeof code === 'string' ? code : undefined;
 }

@@ -6,6 +6,7 @@
 import { setMaxListeners } from 'node:events';
 import { performance } from 'node:perf_hooks';
 import { runInThisContext } from 'node:vm';
+import { errorCode } from './errors.ts';
 
 /** The global object of Node's main context, which is outside Jest's sandbox. */
 const host: typeof globalThis = runInThisContext('globalThis');
@@ -25,7 +26,7 @@ export function allowManyListeners(signal: AbortSignal): void {
     setMaxListeners(0, signal);
   } catch (error) {
     // Node rejects a DOM environment's `AbortSignal`, which never gives that warning anyway.
-    if ((error as NodeJS.ErrnoException).code !== 'ERR_INVALID_ARG_TYPE') throw error;
+    if (errorCode(error) !== 'ERR_INVALID_ARG_TYPE') throw error;
   }
 }
 

@@ -1,6 +1,7 @@
 /** Synchronous reads that work even if Node or another process made the descriptor non-blocking. */
 
 import { readSync } from 'node:fs';
+import { errorCode } from './errors.ts';
 
 const RETRY_MS = 1;
 const CHUNK_BYTES = 64 * 1024;
@@ -11,7 +12,7 @@ export function readBlocking(descriptor: number, buffer: Buffer): number {
     try {
       return readSync(descriptor, buffer);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error;
+      if (errorCode(error) !== 'EAGAIN') throw error;
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY_MS);
     }
   }

@@ -12,6 +12,7 @@ import type { Clock, Random } from '../base/ports.ts';
 import { ValueError } from '../base/value-error.ts';
 import { durationErrorText } from '../config/go-text.ts';
 import { parseDuration } from '../go-forms/duration.ts';
+import { readFileError } from '../go-forms/errno.ts';
 import type { Log } from '../log/log.ts';
 import { isSigningMethod, JwtTokens, openSigningKey, SigningKeyError } from './jwt.ts';
 
@@ -105,21 +106,12 @@ function readTtl(text: string): number {
   return ttlMs;
 }
 
-/** Go's messages for common file system errors. */
-const FILE_ERRORS: Readonly<Record<string, string>> = {
-  EACCES: 'permission denied',
-  EISDIR: 'is a directory',
-  ENOENT: 'no such file or directory',
-  ENOTDIR: 'not a directory',
-};
-
 function readKeyFile(path: string): Buffer {
   if (path === '') return Buffer.alloc(0);
   try {
     return readFileSync(path);
   } catch (error) {
-    const { code = '', syscall = 'open', message } = error as NodeJS.ErrnoException;
-    throw new ValueError(`${syscall} ${path}: ${FILE_ERRORS[code] ?? message}`, { cause: error });
+    throw new ValueError(readFileError(path, error), { cause: error });
   }
 }
 

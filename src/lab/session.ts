@@ -166,8 +166,7 @@ export class Session {
   #withNewLosses(client: string, verdict: Verdict): Verdict {
     if (isUnknown(verdict.lost)) return verdict;
     const lost = verdict.lost.filter((id) => {
-      const atMs = this.#lostAtMs.get(client + id) ?? verdict.toMs;
-      this.#lostAtMs.set(client + id, atMs);
+      const atMs = this.#lostAtMs.getOrInsertComputed(client + id, () => verdict.toMs);
       return atMs > verdict.fromMs;
     });
     return { ...verdict, lost, lostBefore: verdict.lost.length - lost.length };

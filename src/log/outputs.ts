@@ -7,6 +7,8 @@
 import { closeSync, existsSync, openSync } from 'node:fs';
 import { dirname, isAbsolute } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { errorCode, errorMessage } from '../base/errors.ts';
+import { errnoText } from '../go-forms/errno.ts';
 import { type LogRotation, RotatedFile } from './rotation.ts';
 import {
   droppedLines,
@@ -135,18 +137,9 @@ function pathOf(target: string): string {
 }
 
 function reasonOf(target: string, error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
-  const reason = 'code' in error ? OPEN_REASONS[String(error.code)] : undefined;
-  return reason === undefined ? error.message : `open ${target}: ${reason}`;
+  const reason = errnoText(errorCode(error));
+  return reason === undefined ? errorMessage(error) : `open ${target}: ${reason}`;
 }
-
-const OPEN_REASONS: Readonly<Record<string, string>> = {
-  ENOENT: 'no such file or directory',
-  EACCES: 'permission denied',
-  EISDIR: 'is a directory',
-  ENOTDIR: 'not a directory',
-  EROFS: 'read-only file system',
-};
 
 function requireJournal(): void {
   if (existsSync(JOURNAL_SOCKET)) return;

@@ -1,28 +1,30 @@
 /**
- * Builds a member from its configuration and its ports (`ports.ts`). The server program, the test
- * kit and the simulator all call `assembleMember`, and differ only in the ports that they pass.
+ * Builds a member. The server program, the test kit and the simulator all call `assembleMember`,
+ * and differ only in the disk, network and clock that they pass (`ports.ts`).
+ *
+ * A member has two layers. This file has what lasts as long as the member: the lock on its data
+ * directory, its listeners, its metrics and its supervisor. `components.ts` has what depends on the
+ * data: the backend, Raft, the client API and the background tasks. Those make up an *incarnation*,
+ * which the supervisor replaces if the backend has to be rebuilt.
  */
 
-import { must } from '../base/assert.ts';
+import { errorMessage, rethrowFirst } from '../base/errors.ts';
 import type { Engine } from '../base/ports.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
-import type { ChangeMembers } from '../cluster/member-changes.ts';
 import type { Settings } from '../config/flags.ts';
-import { closingFields } from '../config/start.ts';
-import type { Log } from '../log/log.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import type { KeyIndexLookup } from '../repair/lost-rows.ts';
 import type { Replica } from '../replica/replica.ts';
-import type { Unlock } from '../storage/lock.ts';
-import type { Backends, MemberPorts } from './ports.ts';
-import { type RebuildOptions, rebuildBackend } from './rebuild/rebuild.ts';
-import { openRun, type Parts } from './run.ts';
-import type { MemberServices } from './services.ts';
-import type { AuthParts } from './storage.ts';
+import type { AuthProviders } from './auth-providers.ts';
+import { MemberIncarnation } from './incarnation.ts';
+import type { MemberPorts, SelfJoin } from './ports.ts';
+import { rebuildFromPorts } from './rebuild/from-ports.ts';
+import { MemberResources } from './resources.ts';
+import type { MemberApi } from './services.ts';
 import { type StopMode, Supervisor } from './supervisor.ts';
 
-interface AssemblyOptions extends MemberPorts {
+interface AssemblyOptions {
   readonly config: Settings;
+  readonly ports: MemberPorts;
   /**
    * Set by the test kit and the simulator when they start all initial members of a new cluster at
    * once. The member then skips etcd's check with its peers that it has not "already been
@@ -33,16 +35,52 @@ interface AssemblyOptions extends MemberPorts {
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning: (member: AssembledMember) => void;
-  /**
-   * Called when a disk failure or a bug has stopped the replica. The caller of `assembleMember`
-   * should then close the member.
-   */
+  /** Called when a disk failure or a bug has stopped the replica. The caller then closes the member. */
   readonly onFatal: (error: unknown) => void;
-  /**
-   * Called when this member was removed from the cluster. The caller of `assembleMember` should
-   * then close the member.
-   */
+  /** Called when this member was removed from the cluster. The caller then closes the member. */
   readonly onRemoved: () => void;
+}
+
+/**
+ * Starts a member, and resolves when it serves clients. Each release stands below its acquisition,
+ * so the member stops in the reverse order of these lines. A failed start releases everything too.
+ */
+export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
+  const { config, ports } = options;
+  const { log, directory, network, observation } = ports;
+  const resources = new MemberResources(config, log);
+  const { stack } = resources;
+  // Safety: this place is reserved for the lock, so that it is the last thing to be released.
+  const lock = stack.use(new AsyncDisposableStack());
+  // The caller has opened the listeners and the metrics, and the member owns them from here on.
+  stack.defer(() => network.close());
+  stack.defer(() => observation.close());
+  let isRunning = false;
+  try {
+    // An invalid `--auth-token` must fail the start before anything is created on disk.
+    const auth = ports.openAuth();
+
+    const joiner = joinerOf(options);
+    stack.defer(() => joiner?.close());
+
+    const supervisor = supervisorOf(options, auth, joiner);
+    stack.defer(() => supervisor.close(resources.stopMode));
+
+    const unlock = await directory.lock();
+    lock.defer(() => unlock?.());
+
+    await joiner?.resume();
+    const member = memberOf(supervisor, ports, resources);
+    await supervisor.start(() => {
+      isRunning = true;
+      options.onRunning(member);
+    });
+    return member;
+  } catch (error) {
+    if (!isRunning) log.error('bootstrap failed', { error: errorMessage(error) });
+    await resources.closeAfterFailure();
+    throw error;
+  }
 }
 
 export interface AssembledMember {
@@ -53,148 +91,102 @@ export interface AssembledMember {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
   /**
-   * When a damaged backend is rebuilt, `replica`, `engine` and `served` are replaced by new
-   * objects. Read these properties at each use instead of keeping their values.
+   * `replica`, `engine` and `api` belong to the current incarnation. Read these properties at each
+   * use instead of keeping their values.
    */
   readonly replica: Replica;
   readonly engine: Engine;
-  readonly served: Pick<MemberServices, 'services' | 'methods'>;
-  readonly changeMembers: ChangeMembers;
+  readonly api: Pick<MemberApi, 'services' | 'methods'>;
+  readonly changeMembers: MemberApi['changeMembers'];
   readonly metricsRegistry: () => Promise<Registry>;
   close(stopMode?: StopMode): Promise<void>;
 }
 
-/**
- * Starts a member, and resolves when it serves clients. The member owns its listeners, the lock on
- * the data directory and the metrics. It keeps them while a damaged backend is rebuilt, and
- * releases them when it is closed or if startup fails.
- */
-export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
-  const { log, directory, network, observation, openAuth, stopping } = options;
-  const { disk, backends } = directory;
-  let firstAuth: AuthParts | null = null;
-  let unlock: Unlock | null = null;
-  let member: AssembledMember | null = null;
-  let closed: Promise<void> | null = null;
-  let { config } = options;
-  const { signal } = stopping;
-  const joiner = options.openJoiner?.({ ...options, signal });
-  const supervisor = new Supervisor({
-    ...options,
-    disk,
-    metrics: observation.repair,
-    async open(hooks) {
-      const auth = firstAuth ?? openAuth();
-      firstAuth = null;
-      const wasForced = options.config.forceNewCluster && !config.forceNewCluster;
-      const parts = { config, wasForced, auth, joiner, signal };
-      const run = await openRun({ ...options, ...hooks, ...parts });
-      // Safety: `--force-new-cluster` applies only to the first time that the backend is opened. If
-      // it applied again after a rebuild, it would remove the members that were added since.
-      if (config.forceNewCluster) config = { ...config, forceNewCluster: false };
-      return run;
-    },
-    rebuild:
-      backends &&
-      ((damage, keyIndex) => rebuild({ ...options, config }, backends, damage, keyIndex)),
-    replace: joiner && ((loss) => joiner.replace(loss)),
-  });
-  const close = (stopMode: StopMode = 'alone'): Promise<void> => {
-    closed ??= closeWithLog(options, async () => {
-      try {
-        await supervisor.close(stopMode);
-      } finally {
-        joiner?.close();
-        await observation.close();
-        await network.close();
-        await unlock?.();
-      }
-    });
-    return closed;
-  };
-  try {
-    // `openAuth` validates `--auth-token`. Call it first, so that an invalid value fails the start
-    // before anything is created on disk.
-    firstAuth = openAuth();
-    unlock = await directory.lock();
-    if (joiner !== undefined) await joiner.resume();
-    await supervisor.start(() => {
-      member = memberOf(() => supervisor.run.parts, observation, close);
-      options.onRunning(member);
-    });
-    return must<AssembledMember>(member, 'the member is running');
-  } catch (error) {
-    const reason = error instanceof Error ? error.message : `${error}`;
-    if (member === null) log.error('bootstrap failed', { error: reason });
-    await close();
-    throw error;
-  }
-}
-
 function memberOf(
-  parts: () => Parts,
-  observation: MemberPorts['observation'],
-  close: AssembledMember['close'],
+  supervisor: Supervisor<MemberIncarnation>,
+  { observation }: MemberPorts,
+  resources: MemberResources,
 ): AssembledMember {
   return {
     get memberId() {
-      return parts().storage.replica.memberId;
+      return supervisor.current.replica.memberId;
     },
-    clusterId: parts().storage.replica.clusterId,
+    get clusterId() {
+      return supervisor.current.replica.clusterId;
+    },
     get replica() {
-      return parts().storage.replica;
+      return supervisor.current.replica;
     },
     get engine() {
-      return parts().storage.engine;
+      return supervisor.current.components.store.engine;
     },
-    get served() {
-      return parts().served;
+    get api() {
+      return supervisor.current.components.api;
     },
-    changeMembers: (...args) => parts().served.changeMembers(...args),
+    changeMembers: (...args) => supervisor.current.components.api.changeMembers(...args),
     metricsRegistry: () => observation.metricsRegistry(),
-    close,
+    close: (stopMode) => resources.close(stopMode),
   };
 }
 
-async function rebuild(
-  options: AssemblyOptions,
-  backends: Backends,
-  damage: Error,
-  keyIndex: KeyIndexLookup,
-) {
-  const { config, clock, random, yieldToLoop, log, openAuth, directory, network, stopping } =
-    options;
-  network.suspendClients();
-  const peerClient = network.openPeerClient();
-  const connect: RebuildOptions['connect'] = (ids, onRemote) => {
-    network.suspendPeers();
-    const transport = network.connect(ids, onRemote);
-    transport.serve(null);
-    return transport.peers;
-  };
-  const ports = { clock, random, yieldToLoop, log, openAuth, disk: directory.disk, backends };
+/** Returns the object that carries out `--ext-join`, if that flag is set. */
+function joinerOf({ config, ports, stopping: { signal } }: AssemblyOptions): SelfJoin | undefined {
+  const { clock, random, log, boundary, directory, network, startup, openJoiner } = ports;
+  return openJoiner?.({
+    config,
+    clock,
+    random,
+    log,
+    boundary,
+    directory,
+    network,
+    startup,
+    signal,
+  });
+}
+
+/** Tells the supervisor how to open an incarnation, rebuild the backend and replace the member. */
+function supervisorOf(
+  { config: given, ports, bootstrapsTogether, stopping, onFatal, onRemoved }: AssemblyOptions,
+  firstAuth: AuthProviders,
+  joiner: SelfJoin | undefined,
+): Supervisor<MemberIncarnation> {
+  const { clock, log, directory, observation } = ports;
+  const { disk, backends } = directory;
   const { signal } = stopping;
-  try {
-    return await rebuildBackend(
-      { ...ports, config, peerClient, connect, keyIndex, signal },
-      damage,
-    );
-  } finally {
-    network.suspendPeers();
-    peerClient.close();
-  }
-}
-
-/**
- * Runs `close` between etcd's two log lines for a shutdown. As in etcd, a failed startup logs these
- * lines too.
- */
-export async function closeWithLog(
-  { config, log }: { readonly config: Settings; readonly log: Log },
-  close: () => Promise<void>,
-): Promise<void> {
-  const fields = closingFields(config);
-  log.info('closing etcd server', fields);
-  await close();
-  log.info('closed etcd server', fields);
+  let config = given;
+  let attempts = 0;
+  return new Supervisor({
+    config,
+    clock,
+    disk,
+    log,
+    metrics: observation.repair,
+    stopping,
+    onFatal,
+    async open(hooks) {
+      const auth = attempts++ === 0 ? firstAuth : ports.openAuth();
+      const wasForced = given.forceNewCluster && !config.forceNewCluster;
+      const setup = {
+        config,
+        wasForced,
+        bootstrapsTogether,
+        auth,
+        joiner,
+        hooks,
+        signal,
+        onRemoved,
+      };
+      const incarnation = await MemberIncarnation.open(ports, setup).catch(rethrowFirst);
+      // Safety: `--force-new-cluster` applies only to the first time that the backend is opened. If
+      // it applied again after a rebuild, it would remove the members that were added since.
+      if (config.forceNewCluster) config = { ...config, forceNewCluster: false };
+      return incarnation;
+    },
+    rebuild:
+      backends &&
+      ((damage, keyIndex) =>
+        rebuildFromPorts(ports, { config, backends, keyIndex, signal }, damage)),
+    replace: joiner && ((loss) => joiner.replace(loss)),
+  });
 }

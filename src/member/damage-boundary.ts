@@ -5,11 +5,11 @@
  */
 
 import { Boundary } from '../base/boundary.ts';
-import { type EtcdError, errors } from '../base/errors.ts';
+import { type EtcdError, errors, firstError } from '../base/errors.ts';
 import { isCorrupt } from '../storage/errors.ts';
 
 export class DamageBoundary extends Boundary {
   override toClientError(where: string, error: unknown): EtcdError {
-    return isCorrupt(error) ? errors.storageDamaged : super.toClientError(where, error);
+    return isCorrupt(firstError(error)) ? errors.storageDamaged : super.toClientError(where, error);
   }
 }

@@ -2,6 +2,7 @@
 
 import { statSync } from 'node:fs';
 import { dirname } from 'node:path';
+import { errorMessage } from '../base/errors.ts';
 import type { Disk, StartupObserver } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -17,8 +18,9 @@ import { LevelEngine, type LevelEngineOptions } from '../storage/level-engine.ts
 import { tryLock, type Unlock } from '../storage/lock.ts';
 import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { Wal } from '../wal/wal.ts';
+import type { MemoryDataDir } from './memory-data-dir.ts';
 import type { Backends, DataDirectory } from './ports.ts';
-import type { MemoryDataDir, OpenDataDir } from './storage.ts';
+import type { OpenDataDir } from './replicated-store.ts';
 import { isDatabaseMissing, takeOver } from './take-over.ts';
 
 export function memoryDirectory(config: Settings, memory: MemoryDataDir): DataDirectory {
@@ -100,16 +102,14 @@ export async function openBackend(
   // the WAL or from its peers, and verify the result.
   if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
+  await using opened = new AsyncDisposableStack();
   const engine = await backends.open(`${snapDir}/db`, onDamage);
-  try {
-    const { index } = storedPosition((key) => engine.get(key));
-    if (hasWal) checkReached(index, await backends.readDigest());
-    else if (index === 0) await backends.removeDigest();
-    return { ...known, disk, engine, recordDigest: backends.recordDigest };
-  } catch (error) {
-    await engine.close();
-    throw error;
-  }
+  opened.defer(() => engine.close());
+  const { index } = storedPosition((key) => engine.get(key));
+  if (hasWal) checkReached(index, await backends.readDigest());
+  else if (index === 0) await backends.removeDigest();
+  opened.move();
+  return { ...known, disk, engine, recordDigest: backends.recordDigest };
 }
 
 function touchDirectories(directories: Readonly<Record<string, string>>, log: Log): void {
@@ -117,7 +117,7 @@ function touchDirectories(directories: Readonly<Record<string, string>>, log: Lo
     try {
       touchDir(dir, log);
     } catch (cause) {
-      const reason = cause instanceof Error ? cause.message : String(cause);
+      const reason = errorMessage(cause);
       throw new BootstrapError(`cannot access ${what} directory: ${reason}`, { cause });
     }
   }

@@ -19,15 +19,17 @@ import { systemDisk } from '../platform/disk.ts';
 import { serviceResolver } from '../platform/hosts.ts';
 import { systemRandom } from '../platform/random.ts';
 import { Wal } from '../wal/wal.ts';
-import { type AssembledMember, assembleMember, closeWithLog } from './assembly.ts';
+import { type AssembledMember, assembleMember } from './assembly.ts';
+import { openAuth } from './auth-providers.ts';
 import { DamageBoundary } from './damage-boundary.ts';
 import { diskDirectory, memoryDirectory } from './directory.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
+import type { MemoryDataDir } from './memory-data-dir.ts';
 import { type NetworkOptions, systemNetwork } from './network.ts';
 import { Observation } from './observation/observation.ts';
-import type { DataDirectory } from './ports.ts';
+import type { DataDirectory, MemberPorts } from './ports.ts';
+import { MemberResources } from './resources.ts';
 import { openSecurity, type Security } from './security.ts';
-import { type MemoryDataDir, openAuth } from './storage.ts';
 import type { StopMode } from './supervisor.ts';
 
 interface MemberOptions extends NetworkOptions {
@@ -106,62 +108,87 @@ export interface Member extends AssembledMember {
 export type { StopMode };
 
 export async function openMember(options: MemberOptions): Promise<OpenedMember> {
-  const { clock, log } = options;
+  const { config, log } = options;
   const boundary = new DamageBoundary(log);
-  const inMemory = options.memory !== null;
-  const security = openSecurity(options.config, { log, boundary, inMemory });
+  const security = openSecurity(config, { log, boundary, inMemory: options.memory !== null });
   const frontend = await openListeners(options, security, boundary);
   const stopping = new AbortController();
   return {
     clientUrls: frontend.clientUrls,
     peerUrls: frontend.peerUrls,
-    async start(config) {
-      const resolved = await resolveSettings(options, config, stopping).catch(
-        async (error: unknown) => {
-          await closeWithLog({ config, log }, () => frontend.close());
-          throw error;
-        },
-      );
-      const observation = new Observation(resolved, log, boundary, security.certificateFiles());
-      const given = { ...options, config: resolved };
-      const { clientUrls, peerUrls, unref, severClients, refuseClients } = frontend;
-      const listening = (member: AssembledMember): Member =>
-        Object.assign(member, { clientUrls, peerUrls, unref, severClients, refuseClients });
-      // The code for `--ext-join` is imported only when needed, because it uses the etcd client,
-      // which is slow to load.
-      const join = resolved.extJoin.length > 0 ? await import('./join/open-joiner.ts') : undefined;
-      const member = await assembleMember({
-        config: options.bootstrapsTogether ? { ...resolved, extSkipDataCheck: true } : resolved,
-        clock,
-        random: systemRandom,
-        yieldToLoop,
-        directory: directoryOf(given),
-        network: systemNetwork(given, { frontend, security, boundary, observation }),
-        openAuth: () => openAuth(resolved, clock, log),
-        heapBytes: getHeapStatistics().heap_size_limit,
-        log,
-        boundary,
-        observation,
-        socketClock: systemClock,
-        bootstrapsTogether: options.bootstrapsTogether ?? false,
-        pacesWatches: options.pacesWatches ?? false,
-        toleratesStalls: options.toleratesStalls,
-        failsOverFast: options.failsOverFast,
-        openJoiner:
-          join && ((parts) => join.systemJoiner(parts, frontend, security, options.openChannel)),
-        stopping,
-        startup: options.startup,
-        onRunning: (running) => options.onRunning?.(listening(running)),
-        onFatal: options.onFatal,
-        onRemoved: options.onRemoved,
-      });
-      return listening(member);
-    },
+    start: (final) =>
+      start({ ...options, config: final }, { frontend, security, boundary, stopping }),
     close() {
       stopping.abort();
       return frontend.close();
     },
   };
+}
+
+/** What a member has before it starts. */
+interface Bound {
+  readonly frontend: Frontend;
+  readonly security: Security;
+  readonly boundary: Boundary;
+  readonly stopping: AbortController;
+}
+
+async function start(options: MemberOptions, bound: Bound): Promise<Member> {
+  const { log, bootstrapsTogether = false, onFatal, onRemoved } = options;
+  const { frontend, stopping } = bound;
+  const { config, ports } = await systemPorts(options, bound).catch(async (error: unknown) => {
+    // `assembleMember` has not taken the listeners over yet.
+    const resources = new MemberResources(options.config, log);
+    resources.stack.defer(() => frontend.close());
+    await resources.closeAfterFailure();
+    throw error;
+  });
+  const { clientUrls, peerUrls, unref, severClients, refuseClients } = frontend;
+  const listening = (member: AssembledMember): Member =>
+    Object.assign(member, { clientUrls, peerUrls, unref, severClients, refuseClients });
+  const member = await assembleMember({
+    config: bootstrapsTogether ? { ...config, extSkipDataCheck: true } : config,
+    ports,
+    bootstrapsTogether,
+    stopping,
+    onRunning: (running) => options.onRunning?.(listening(running)),
+    onFatal,
+    onRemoved,
+  });
+  return listening(member);
+}
+
+/** Completes the settings by discovery, and creates the ports for them. */
+async function systemPorts(
+  given: MemberOptions,
+  { frontend, security, boundary, stopping }: Bound,
+): Promise<{ config: Settings; ports: MemberPorts }> {
+  const config = await resolveSettings(given, stopping.signal);
+  const options = { ...given, config };
+  const { clock, log, openChannel } = options;
+  // The code for `--ext-join` is imported only when needed, because it uses the etcd client, which
+  // is slow to load.
+  const join = config.extJoin.length > 0 ? await import('./join/open-joiner.ts') : undefined;
+  const observation = new Observation(config, log, boundary, security.certificateFiles());
+  const ports: MemberPorts = {
+    clock,
+    random: systemRandom,
+    yieldToLoop,
+    directory: directoryOf(options),
+    network: systemNetwork(options, { frontend, security, boundary, observation }),
+    openAuth: () => openAuth(config, clock, log),
+    heapBytes: getHeapStatistics().heap_size_limit,
+    log,
+    boundary,
+    observation,
+    socketClock: systemClock,
+    pacesWatches: options.pacesWatches ?? false,
+    toleratesStalls: options.toleratesStalls,
+    failsOverFast: options.failsOverFast,
+    openJoiner: join && ((parts) => join.systemJoiner(parts, frontend, security, openChannel)),
+    startup: options.startup,
+  };
+  return { config, ports };
 }
 
 async function openListeners(
@@ -179,7 +206,8 @@ async function openListeners(
   try {
     return await openFrontend(config, log, security, boundary);
   } catch (error) {
-    await closeWithLog({ config, log }, async () => {});
+    // `openFrontend` has closed its listeners, so this only logs the shutdown.
+    await new MemberResources(config, log).close();
     throw error;
   }
 }
@@ -208,9 +236,8 @@ function directoryOf({
 }
 
 async function resolveSettings(
-  { log, memory }: MemberOptions,
-  given: Settings,
-  { signal }: AbortController,
+  { config: given, log, memory }: MemberOptions,
+  signal: AbortSignal,
 ): Promise<Settings> {
   const memberInitialized = await Wal.exists(memory?.disk ?? systemDisk, effective(given).walDir);
   const config =

@@ -2,7 +2,7 @@
  * A member's ports: its interfaces to the disk, the network and the rest of the outside world.
  * `assembly.ts` builds a member from them, so that the simulator can substitute its own.
  *
- * A *rebuild* replaces a damaged backend with a new one, between two runs.
+ * A *rebuild* replaces a damaged backend with a new one, between two incarnations.
  */
 
 import type { Boundary } from '../base/boundary.ts';
@@ -23,10 +23,11 @@ import type { Replica } from '../replica/replica.ts';
 import type { ReplicaPeers, ReplicaStatus, ReplicaStorage } from '../replica/roles.ts';
 import type { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { Unlock } from '../storage/lock.ts';
+import type { AuthProviders } from './auth-providers.ts';
 import type { Frontend, FrontendSources } from './frontend.ts';
 import type { Observation } from './observation/observation.ts';
-import type { MemberServices } from './services.ts';
-import type { AuthParts, OpenDataDir } from './storage.ts';
+import type { OpenDataDir } from './replicated-store.ts';
+import type { MemberApi } from './services.ts';
 
 export interface MemberPorts extends RuntimePorts {
   readonly directory: DataDirectory;
@@ -36,7 +37,7 @@ export interface MemberPorts extends RuntimePorts {
    * opened: when the member starts to serve from it, and when the WAL is replayed into a new
    * backend that replaces a damaged one.
    */
-  readonly openAuth: () => AuthParts;
+  readonly openAuth: () => AuthProviders;
   /** V8's heap size limit. */
   readonly heapBytes: number;
   readonly log: Log;
@@ -174,7 +175,7 @@ export interface MemberNetwork
   openPeerClient(): PeerRequester;
   /** Resolves a host name to its first address. */
   resolve(host: string): Promise<string>;
-  serve(served: Omit<FrontendSources, 'monotonic' | 'before' | 'onClient' | 'onHttpClient'>): void;
+  serve(sources: Omit<FrontendSources, 'monotonic' | 'before' | 'onClient' | 'onHttpClient'>): void;
   /** Disconnects all clients, and rejects their requests until the next `serve`. */
   suspendClients(reason?: 'joining'): void;
   /**
@@ -208,7 +209,7 @@ export interface Probe extends Pick<ReplicaOptions, 'checkpointSizes' | 'applies
    * Called each time that the member has started a replica (at startup, and again after its backend
    * was rebuilt), before the member publishes its client URLs.
    */
-  started(run: { readonly replica: Replica; readonly served: MemberServices }): void;
+  started(incarnation: { readonly replica: Replica; readonly api: MemberApi }): void;
   /** Called when the replica fails, before the supervisor handles the failure. */
   failed(error: unknown): void;
 }

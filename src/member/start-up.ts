@@ -5,10 +5,12 @@
  */
 
 import { existsSync, globSync, readdirSync } from 'node:fs';
+import { errorCode } from '../base/errors.ts';
 import type { Settings } from '../config/flags.ts';
 import { writeNotes } from '../config/note.ts';
 import { effective } from '../config/start.ts';
 import { validate } from '../config/validate.ts';
+import { goReason } from '../go-forms/errno.ts';
 import type { Log } from '../log/log.ts';
 
 type DirType = 'member' | 'proxy' | 'empty';
@@ -56,19 +58,12 @@ function namesIn(dir: string, log: Log): readonly string[] {
   try {
     return readdirSync(dir).sort();
   } catch (error) {
-    const code = error instanceof Error && 'code' in error ? error.code : undefined;
+    const code = errorCode(error);
     if (code === 'ENOENT') return [];
     return log.fatal('failed to list data directory', {
       dir,
-      error: reasonOf(dir, code, error),
+      error: `${code === 'ENOTDIR' ? 'readdirent' : 'open'} ${dir}: ${goReason(error)}`,
       ...(code === 'EACCES' && { hint: OWNER_HINT }),
     });
   }
-}
-
-/** Returns the error message that Go would give. */
-function reasonOf(dir: string, code: unknown, error: unknown): string {
-  if (code === 'ENOTDIR') return `readdirent ${dir}: not a directory`;
-  if (code === 'EACCES') return `open ${dir}: permission denied`;
-  return error instanceof Error ? error.message : String(error);
 }

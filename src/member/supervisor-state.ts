@@ -18,48 +18,48 @@ import { assert } from '../base/assert.ts';
 export type StartupRepair = Promise<boolean> | null;
 
 /**
- * The state of a member's supervisor. `run` holds the backend, replica and services that were
+ * The state of a member's supervisor. `incarnation` holds the backend, replica and services that were
  * opened last, and which may have been stopped since. It is `null` until a backend has been opened.
  */
 export type State<R> =
   /** The supervisor's `start` has not been called yet. */
-  | { readonly phase: 'new'; readonly run: null }
+  | { readonly phase: 'new'; readonly incarnation: null }
   /**
-   * The backend and the WAL are being opened. `run` still holds the stopped replica and services
+   * The backend and the WAL are being opened. `incarnation` still holds the stopped replica and services
    * from before, or is `null` on the first start.
    */
-  | { readonly phase: 'opening'; readonly run: R | null }
+  | { readonly phase: 'opening'; readonly incarnation: R | null }
   /**
    * The backend and the WAL are open, and the new replica serves its peers. The phase `starting`
    * follows at once, unless the replica must be stopped again.
    */
-  | { readonly phase: 'opened'; readonly run: R }
+  | { readonly phase: 'opened'; readonly incarnation: R }
   /** The replica is waiting for a quorum, so that the member can serve clients. */
-  | { readonly phase: 'starting'; readonly run: R; readonly repair: StartupRepair }
+  | { readonly phase: 'starting'; readonly incarnation: R; readonly repair: StartupRepair }
   /**
    * The attempt to start the member is over: the wait for a quorum has ended, or the start failed
    * before that wait. After a failure, the replica and its services are stopped in this phase.
    */
-  | { readonly phase: 'settling'; readonly run: R | null; readonly repair: StartupRepair }
+  | { readonly phase: 'settling'; readonly incarnation: R | null; readonly repair: StartupRepair }
   /** The member serves clients, and no repair is in progress. */
-  | { readonly phase: 'serving'; readonly run: R }
+  | { readonly phase: 'serving'; readonly incarnation: R }
   /**
    * The member was serving when its backend was found damaged or its Raft loop failed. It keeps
    * serving what it can while it tries to replace any unreadable values with copies from peers. If
    * that does not succeed, its replica and services are stopped, still in this phase.
    */
-  | { readonly phase: 'repairing'; readonly run: R }
+  | { readonly phase: 'repairing'; readonly incarnation: R }
   /**
    * The replica is stopped and the backend is closed. A new backend is being built from the WAL or
    * from peers.
    */
-  | { readonly phase: 'rebuilding'; readonly run: R | null }
+  | { readonly phase: 'rebuilding'; readonly incarnation: R | null }
   /**
    * The replica is stopped and the backend is closed. `--ext-join` is removing this member's ID
    * from the cluster and moving its data into a `set-aside-N` directory, so that it can join again
    * as a new member.
    */
-  | { readonly phase: 'replacing'; readonly run: R | null };
+  | { readonly phase: 'replacing'; readonly incarnation: R | null };
 
 type Phase = State<unknown>['phase'];
 
@@ -96,10 +96,13 @@ const NEXT_PHASES: Readonly<Record<Phase, readonly Phase[]>> = {
 /** Returns `next`, after asserting that it may follow `current`. */
 export function transition<R>(current: State<R>, next: State<R>): State<R> {
   assert(NEXT_PHASES[current.phase].includes(next.phase), "the supervisor's phases are in order");
-  // Invariant: `run`, which holds the member's backend, replica and services, changes only on
+  // Invariant: `incarnation`, which holds the member's backend, replica and services, changes only on
   // entering the phase `opened`. So the supervisor never loses its reference to a replica that it
   // still has to stop.
-  assert(next.phase === 'opened' || next.run === current.run, 'the run changes only by opening');
+  assert(
+    next.phase === 'opened' || next.incarnation === current.incarnation,
+    'the incarnation changes only by opening',
+  );
   return next;
 }
 

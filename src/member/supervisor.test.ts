@@ -18,7 +18,7 @@ import type { Replica } from '../replica/replica.ts';
 import { corrupt } from '../storage/errors.ts';
 import { valueFilePath } from '../storage/value-reader.ts';
 import type { Rebuilt } from './rebuild/rebuild.ts';
-import { type Run, type RunHooks, Supervisor } from './supervisor.ts';
+import { type FaultHooks, type Incarnation, Supervisor } from './supervisor.ts';
 
 const IN_TABLE = corrupt('db', 'a table is damaged');
 const IN_VALUE = corrupt(valueFilePath('db', 1), 'a value is damaged');
@@ -27,15 +27,15 @@ const REBUILT: Rebuilt = { source: 'wal', kept: 'db.damaged', evidence: [], isVe
 type Outcome = Awaited<ReturnType<OnlineRepair['attempt']>>;
 
 /** A run that waits for the test to give it a quorum and the outcome of an online repair. */
-class ScriptedRun implements Run {
+class ScriptedRun implements Incarnation {
   readonly quorum = Promise.withResolvers<void>();
   readonly outcome = Promise.withResolvers<Outcome>();
-  readonly hooks: RunHooks;
+  readonly hooks: FaultHooks;
   readonly replica: Replica;
   readonly #steps: string[];
   #isStopped = false;
 
-  constructor(hooks: RunHooks, steps: string[]) {
+  constructor(hooks: FaultHooks, steps: string[]) {
     const stopping = new AbortController();
     const abandon = (): void => {
       stopping.abort(errors.stopped);
@@ -110,7 +110,16 @@ async function starting() {
     return steps.splice(0);
   };
   expect(await taken()).toEqual(['open']);
-  return { supervisor, run: supervisor.run, started, clock, taken, rebuilt, onFatal, onRunning };
+  return {
+    supervisor,
+    run: supervisor.current,
+    started,
+    clock,
+    taken,
+    rebuilt,
+    onFatal,
+    onRunning,
+  };
 }
 
 async function serving() {
@@ -132,7 +141,7 @@ describe('while a starting member waits for a quorum,', () => {
     const { supervisor, run, started, taken, onRunning } = await starting();
     run.hooks.onDamage(IN_TABLE);
     expect(await taken()).toEqual(['stop repair', 'rebuild', 'open']);
-    supervisor.run.quorum.resolve();
+    supervisor.current.quorum.resolve();
     expect(await started).toBeUndefined();
     expect(onRunning).toHaveBeenCalledOnce();
   });
@@ -159,7 +168,7 @@ describe('while a starting member waits for a quorum,', () => {
     run.fail(removed);
     expect(await taken()).toEqual([]);
     // The next run has the same member ID, so it finds out the same.
-    supervisor.run.fail(new BootstrapError(removed.message));
+    supervisor.current.fail(new BootstrapError(removed.message));
     expect(await started).toBe(removed);
     expect(await taken()).toEqual(['stop alone']);
   });
@@ -217,9 +226,9 @@ describe('while a member serves clients,', () => {
     run.outcome.resolve('rebuild');
     run.hooks.onDamage(IN_TABLE);
     expect(await taken()).toEqual(['repair online', 'stop repair', 'rebuild', 'open']);
-    supervisor.run.quorum.resolve();
+    supervisor.current.quorum.resolve();
     expect(await taken()).toEqual([]);
-    expect(supervisor.run.hooks.isDamaged()).toBe(false);
+    expect(supervisor.current.hooks.isDamaged()).toBe(false);
     expect(onFatal).not.toHaveBeenCalled();
   });
 
@@ -229,18 +238,18 @@ describe('while a member serves clients,', () => {
     run.outcome.resolve('rebuild');
     run.hooks.onDamage(IN_TABLE);
     expect(await taken()).toEqual(['repair online', 'stop repair', 'rebuild', 'open']);
-    supervisor.run.quorum.resolve();
+    supervisor.current.quorum.resolve();
     expect(await taken()).toEqual(['repair online']);
-    expect(supervisor.run.hooks.isDamaged()).toBe(true);
+    expect(supervisor.current.hooks.isDamaged()).toBe(true);
   });
 
   it('a fourth backend rebuild within an hour is fatal', async () => {
     const { supervisor, taken, rebuilt, onFatal } = await serving();
     for (let count = 0; count < 4; count++) {
-      supervisor.run.quorum.resolve();
+      supervisor.current.quorum.resolve();
       await taken();
-      supervisor.run.outcome.resolve('rebuild');
-      supervisor.run.hooks.onDamage(IN_TABLE);
+      supervisor.current.outcome.resolve('rebuild');
+      supervisor.current.hooks.onDamage(IN_TABLE);
       await taken();
     }
     expect(rebuilt).toHaveBeenCalledTimes(3);

@@ -1,12 +1,12 @@
 /**
  * Starts a member, and decides what happens when it fails.
  *
- * - Damage to large values, which the backend keeps in separate files, is repaired online: the run
- *   continues while the values are fetched from peers.
- * - After other damage to the backend, the run is stopped, the backend is rebuilt, and a new run
- *   begins with the same listeners and the same lock on the data directory.
+ * - Damage to large values, which the backend keeps in separate files, is repaired online: the
+ *   incarnation continues while the values are fetched from peers.
+ * - After other damage to the backend, the incarnation is stopped, the backend is rebuilt, and a new
+ *   incarnation begins with the same listeners and the same lock on the data directory.
  * - With `--ext-join`, a member whose data is beyond repair, or has diverged from the cluster's,
- *   sets that data aside and begins a new run as a new member.
+ *   sets that data aside and begins a new incarnation as a new member.
  * - Any other failure rejects `start`, or is passed to `onFatal` if the member has already started.
  *
  * `supervisor-state.ts` lists the supervisor's phases and the transitions between them.
@@ -44,9 +44,9 @@ export type StopMode = 'alone' | 'together' | 'killed';
 
 /**
  * A member's backend, replica and services, from the opening of the backend to its closing. If the
- * backend has to be rebuilt, the member stops its `Run` and opens a new one afterwards.
+ * backend has to be rebuilt, the member stops its `Incarnation` and opens a new one afterwards.
  */
-export interface Run {
+export interface Incarnation {
   readonly replica: Replica;
   /** Waits for a quorum, and resolves when the member serves clients. */
   serve(): Promise<void>;
@@ -68,7 +68,7 @@ export interface Run {
  * The functions through which a member's backend, replica and services report faults to the
  * `Supervisor`.
  */
-export interface RunHooks {
+export interface FaultHooks {
   /** Called when the replica cannot continue, as after a disk failure, a lost WAL or a bug. */
   readonly onFatal: (error: unknown) => void;
   /** Called when the backend finds corruption, possibly from inside a read. */
@@ -78,7 +78,7 @@ export interface RunHooks {
 }
 
 interface SupervisorOptions<R> extends WhileServingOptions {
-  readonly open: (hooks: RunHooks) => Promise<R>;
+  readonly open: (hooks: FaultHooks) => Promise<R>;
   /**
    * Builds a new backend from the WAL or from peers, in place of the damaged one, which must be
    * closed. It is `null` for an in-memory member.
@@ -106,11 +106,11 @@ interface SupervisorOptions<R> extends WhileServingOptions {
  * only record the fault, and then either begin a repair or interrupt a task that is waiting for a
  * quorum.
  */
-export class Supervisor<R extends Run> {
+export class Supervisor<R extends Incarnation> {
   readonly #options: SupervisorOptions<R>;
   readonly #faults: Faults;
   readonly #rebuildLimit = new RebuildLimit();
-  #state: State<R> = { phase: 'new', run: null };
+  #state: State<R> = { phase: 'new', incarnation: null };
   /**
    * The promise of the latest start or repair of the member, which may have settled already. It is
    * kept only so that `close` can wait for it.
@@ -127,13 +127,13 @@ export class Supervisor<R extends Run> {
    * The backend, replica and services that were opened last. While a damaged backend is being
    * rebuilt, these are the old ones, which have been stopped.
    */
-  get run(): R {
-    return must(this.#state.run, 'the backend has been opened');
+  get current(): R {
+    return must(this.#state.incarnation, 'the backend has been opened');
   }
 
   /**
    * Starts the member, and resolves when it serves clients. `onRunning` is called once before that,
-   * when the backend and the replica have first been opened and the getter `run` can be used.
+   * when the backend and the replica have first been opened and the getter `current` can be used.
    */
   async start(onRunning: () => void): Promise<void> {
     this.#task = this.#bringUp(onRunning);
@@ -148,7 +148,7 @@ export class Supervisor<R extends Run> {
   async close(stopMode: StopMode): Promise<void> {
     this.#options.stopping.abort(errors.stopped);
     try {
-      await this.#state.run?.stop(this.#faults.damage === null ? stopMode : 'killed');
+      await this.#state.incarnation?.stop(this.#faults.damage === null ? stopMode : 'killed');
     } finally {
       await Promise.allSettled([this.#task]);
     }
@@ -168,7 +168,7 @@ export class Supervisor<R extends Run> {
    * reopening. Its failure rightly stops the reopened member too, which still has the removed ID,
    * because `--ext-join` refuses to give a removed member a new one.
    */
-  readonly #hooks: RunHooks = {
+  readonly #hooks: FaultHooks = {
     isDamaged: () => this.#faults.damage !== null,
     onDamage: (error) => this.#onDamage(error),
     onFatal: (error) => this.#onFatal(error),
@@ -176,12 +176,12 @@ export class Supervisor<R extends Run> {
 
   #onDamage(error: Error): void {
     this.#faults.noteDamage(error);
-    const { phase, run } = this.#state;
+    const { phase, incarnation } = this.#state;
     if (phase === 'serving' || phase === 'repairing') this.#beginRepair();
-    else if (this.#faults.needsRebuild && run?.replica.stopping.aborted === false) {
+    else if (this.#faults.needsRebuild && incarnation?.replica.stopping.aborted === false) {
       // The member is still starting. Stopping the replica makes its wait for a quorum fail, so
       // that the damaged backend can be closed and rebuilt.
-      run.replica.abandon();
+      incarnation.replica.abandon();
     } else this.#repairDuringStartup();
   }
 
@@ -208,7 +208,7 @@ export class Supervisor<R extends Run> {
       try {
         stopping.signal.throwIfAborted();
         if (this.#faults.damage !== null) await this.#rebuild(this.#faults.damage);
-        if (await this.#tryRun(this.#state.run === null ? onRunning : undefined)) return;
+        if (await this.#tryStart(this.#state.incarnation === null ? onRunning : undefined)) return;
       } catch (error) {
         await this.#replaceOrThrow(error);
       }
@@ -220,19 +220,19 @@ export class Supervisor<R extends Run> {
    * true once they serve clients. Otherwise it stops them again, and returns false if the backend
    * must be rebuilt, or rejects if the start failed for another reason.
    */
-  async #tryRun(onRunning?: () => void): Promise<boolean> {
+  async #tryStart(onRunning?: () => void): Promise<boolean> {
     const { open, stopping } = this.#options;
     const faults = this.#faults;
-    this.#enter({ phase: 'opening', run: this.#state.run });
+    this.#enter({ phase: 'opening', incarnation: this.#state.incarnation });
     try {
-      const run = await open(this.#hooks);
-      this.#enter({ phase: 'opened', run });
+      const incarnation = await open(this.#hooks);
+      this.#enter({ phase: 'opened', incarnation });
       onRunning?.();
       stopping.signal.throwIfAborted();
-      if (!faults.needsRebuild) await this.#waitForQuorum(run);
+      if (!faults.needsRebuild) await this.#waitForQuorum(incarnation);
       if (faults.needsRebuild || faults.failure !== null) throw errors.stopped;
       const repair = startupRepairOf(this.#state);
-      this.#enter({ phase: 'serving', run });
+      this.#enter({ phase: 'serving', incarnation });
       if (faults.damage !== null) this.#beginRepair(repair);
       return true;
     } catch (thrown) {
@@ -242,7 +242,7 @@ export class Supervisor<R extends Run> {
       const error = faults.failure === null ? thrown : faults.failure.error;
       faults.noteDamage(error);
       const continues = faults.mayBeDamage(error) || this.#callsForReplacement(error);
-      await this.#state.run?.stop(continues ? 'repair' : 'alone');
+      await this.#state.incarnation?.stop(continues ? 'repair' : 'alone');
       const repair = startupRepairOf(this.#state);
       if (repair !== null) await repair;
       if (faults.damage === null || error instanceof DivergedError) throw error;
@@ -250,11 +250,11 @@ export class Supervisor<R extends Run> {
     }
   }
 
-  async #waitForQuorum(run: R): Promise<void> {
-    this.#enter({ phase: 'starting', run, repair: null });
+  async #waitForQuorum(incarnation: R): Promise<void> {
+    this.#enter({ phase: 'starting', incarnation, repair: null });
     try {
       this.#repairDuringStartup();
-      await run.serve();
+      await incarnation.serve();
     } finally {
       this.#settle();
     }
@@ -267,7 +267,11 @@ export class Supervisor<R extends Run> {
   #settle(): void {
     const state = this.#state;
     if (state.phase === 'settling') return;
-    this.#enter({ phase: 'settling', run: state.run, repair: startupRepairOf(state) });
+    this.#enter({
+      phase: 'settling',
+      incarnation: state.incarnation,
+      repair: startupRepairOf(state),
+    });
   }
 
   /**
@@ -281,11 +285,11 @@ export class Supervisor<R extends Run> {
     if (state.phase !== 'starting' || state.repair !== null) return;
     if (this.#faults.damage === null) return;
     const { clock, stopping } = this.#options;
-    const { replica } = state.run;
+    const { replica } = state.incarnation;
     // Pause first, so that the peers have time to connect before they are asked for copies of the
     // values that this member's backend can no longer read.
     const repair = pause(clock, ONLINE_REPAIR_INTERVAL_MS, replica.stopping)
-      .then(() => this.#repairOnline(state.run))
+      .then(() => this.#repairOnline(state.incarnation))
       .catch((error: unknown) => {
         if (!stopping.signal.aborted) this.#onFatal(error);
         return false;
@@ -308,14 +312,14 @@ export class Supervisor<R extends Run> {
    */
   #beginRepair(startupRepair: StartupRepair = null): void {
     const { stopping, onFatal } = this.#options;
-    const { phase, run } = this.#state;
+    const { phase, incarnation } = this.#state;
     if (stopping.signal.aborted || phase !== 'serving') return;
     // Invariant: a repair begins only after damage to the backend or a failure of the Raft loop has
     // been recorded in `#faults`. The repair relies on that record to choose between building a new
     // backend, rejoining the cluster under a new ID, and giving up.
     assert(this.#faults.damage !== null || this.#faults.failure !== null, 'a repair has a cause');
-    this.#enter({ phase: 'repairing', run });
-    this.#task = this.#repairOrReplace(run, startupRepair).catch((error: unknown) => {
+    this.#enter({ phase: 'repairing', incarnation });
+    this.#task = this.#repairOrReplace(incarnation, startupRepair).catch((error: unknown) => {
       if (!stopping.signal.aborted) onFatal(error);
     });
   }
@@ -324,11 +328,11 @@ export class Supervisor<R extends Run> {
    * Tries to replace the values that the backend can no longer read with copies from peers, without
    * stopping the member. Returns true if the damage is gone and the member can keep running.
    */
-  async #repairOnline(run: R): Promise<boolean> {
+  async #repairOnline(incarnation: R): Promise<boolean> {
     const { damage, rebuildError } = this.#faults;
     if (damage === null) return false;
-    const onlineRepair = run.onlineRepair(damage);
-    const damaged = { replica: run.replica, damage, onlineRepair, rebuildError };
+    const onlineRepair = incarnation.onlineRepair(damage);
+    const damaged = { replica: incarnation.replica, damage, onlineRepair, rebuildError };
     const isRepaired = await repairWhileServing(this.#options, damaged);
     if (!isRepaired || this.#faults.failure !== null) return false;
     // Safety: do not await between `finish` and `#faults.clear()`. `finish` tells the backend that
@@ -336,7 +340,7 @@ export class Supervisor<R extends Run> {
     // report while it still holds the old damage, so a report between the two calls would be lost.
     onlineRepair?.finish();
     const state = this.#state;
-    if (state.phase === 'repairing') this.#enter({ phase: 'serving', run });
+    if (state.phase === 'repairing') this.#enter({ phase: 'serving', incarnation });
     else if ('repair' in state) this.#state = { ...state, repair: null };
     this.#faults.clear();
     return true;
@@ -353,11 +357,11 @@ export class Supervisor<R extends Run> {
    *
    * Rejects if the member cannot continue, for example with diverged data and no `--ext-join`.
    */
-  async #repairOrReplace(run: R, startupRepair: StartupRepair): Promise<void> {
-    if (await (startupRepair ?? this.#repairOnline(run))) return;
+  async #repairOrReplace(incarnation: R, startupRepair: StartupRepair): Promise<void> {
+    if (await (startupRepair ?? this.#repairOnline(incarnation))) return;
     this.#options.stopping.signal.throwIfAborted();
-    const hasFailed = run.replica.stopping.aborted;
-    await run.stop('repair');
+    const hasFailed = incarnation.replica.stopping.aborted;
+    await incarnation.stop('repair');
     // Read `#faults` only after the replica has stopped. A damaged backend can make the replica
     // fail an assertion first, and report the damage itself only when it is closed.
     const { damage, failure } = this.#faults;
@@ -382,18 +386,18 @@ export class Supervisor<R extends Run> {
    */
   async #resume(damage: Error, rebuildError: BootstrapError): Promise<void> {
     this.#faults.suspendDamage(rebuildError);
-    if (!(await this.#tryRun())) throw rebuildError;
+    if (!(await this.#tryStart())) throw rebuildError;
     this.#faults.restoreDamage(damage);
     this.#beginRepair();
   }
 
   async #rebuild(damage: Error): Promise<void> {
     const { clock, log, metrics, rebuild } = this.#options;
-    const { run } = this.#state;
-    this.#enter({ phase: 'rebuilding', run });
+    const { incarnation } = this.#state;
+    this.#enter({ phase: 'rebuilding', incarnation });
     this.#rebuildLimit.count(damage, clock.monotonic());
     log.warn('backend is damaged; rebuilding it', { error: damage.message });
-    const index = run?.replica.view().store ?? null;
+    const index = incarnation?.replica.view().store ?? null;
     const rebuilt = await must(rebuild, 'only a backend on disk is damaged')(damage, index);
     const { source, kept: path, evidence, isVerified } = rebuilt;
     const fields = { source, path, evidence };
@@ -411,7 +415,7 @@ export class Supervisor<R extends Run> {
 
   async #replaceOrThrow(error: unknown): Promise<void> {
     if (!this.#callsForReplacement(error)) throw this.#withRemedy(error);
-    this.#enter({ phase: 'replacing', run: this.#state.run });
+    this.#enter({ phase: 'replacing', incarnation: this.#state.incarnation });
     await this.#options.replace?.(error);
     this.#faults.clear();
   }

@@ -12,6 +12,8 @@
 import { spawnSync } from 'node:child_process';
 import { statSync } from 'node:fs';
 import { clusterVersionRow } from '../base/buckets.ts';
+import { closing } from '../base/closing.ts';
+import { errorMessage } from '../base/errors.ts';
 import type { Disk, Engine, StartupObserver } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import { openBboltFile } from '../bbolt/source.ts';
@@ -59,7 +61,7 @@ export async function takeOver(
   const next = nextDatabase(snapDir);
   const made = await convertDatabase(next, disk, config, startup).catch(async (cause: unknown) => {
     await disk.remove(next);
-    const reason = cause instanceof Error ? cause.message : String(cause);
+    const reason = errorMessage(cause);
     throw new BootstrapError(
       `cannot take over ${path}: ${reason}; nothing has changed, and the etcd that made it ` +
         'still starts on it',
@@ -174,17 +176,13 @@ async function hasNothingToConvert(disk: Disk, config: Settings): Promise<boolea
 }
 
 async function isEmpty(disk: Disk, path: string): Promise<boolean> {
-  const file = await disk.open(path, 'read');
-  try {
-    if ((await file.size()) === 0) return true;
-    const reader = await openBboltFile(file);
-    for (const bucket of await reader.buckets()) {
-      for await (const _ of reader.items(bucket)) return false;
-    }
-    return true;
-  } finally {
-    await file.close();
+  await using file = closing(await disk.open(path, 'read'));
+  if ((await file.size()) === 0) return true;
+  const reader = await openBboltFile(file);
+  for (const bucket of await reader.buckets()) {
+    for await (const _ of reader.items(bucket)) return false;
   }
+  return true;
 }
 
 /**
@@ -228,8 +226,8 @@ async function load(
     await disk.syncDir(snapDir);
   }
   const index = new IndexBuilder();
-  const file = await disk.open(`${snapDir}/${CURRENT}`, 'read');
-  try {
+  {
+    await using file = closing(await disk.open(`${snapDir}/${CURRENT}`, 'read'));
     const items = (await openBboltFile(file)).all();
     const rows = await replaceRows(engine, {
       items,
@@ -240,8 +238,6 @@ async function load(
       yieldToLoop,
     });
     await rows.commit(() => undefined);
-  } finally {
-    await file.close();
   }
   const applied = await completeImport(await RowTable.open(engine), log, disk, config, {
     backend: v2Backend,

@@ -5,6 +5,7 @@
 
 import type { IncomingHttpHeaders } from 'node:http';
 import { AssertionError } from '../base/assert.ts';
+import { errorMessage } from '../base/errors.ts';
 import type { Clock } from '../base/ports.ts';
 import type { Dialer, DialOptions } from './dialer.ts';
 
@@ -101,7 +102,7 @@ function attempt(
 /** Returns the error's message. Rethrows an `AssertionError`, which indicates a bug. */
 export function reasonOf(error: unknown): string {
   if (error instanceof AssertionError) throw error;
-  return error instanceof Error ? error.message : String(error);
+  return errorMessage(error);
 }
 
 const TIMEOUT = 'request timed out';

@@ -4,16 +4,13 @@ import type { ChildProcess } from 'node:child_process';
 import { constants } from 'node:os';
 // Unlike Node's spawn, cross-spawn starts .cmd and .bat programs such as npm on Windows.
 import { spawn } from 'cross-spawn';
+import { goReason } from '../go-forms/errno.ts';
 import { isProgramMissing } from './missing-program.ts';
 import { stdio } from './stdio.ts';
 
 const NOT_EXECUTABLE = 126;
 const NOT_FOUND = 127;
 const SIGNALED = 128;
-const CAUSES: Readonly<Record<string, string>> = {
-  EACCES: 'permission denied',
-  ENOTDIR: 'not a directory',
-};
 
 /** Runs `program` and resolves with its exit code as a shell reports it. `stop` sends SIGTERM. */
 export function runChild(
@@ -34,7 +31,7 @@ export function runChild(
     });
   }).catch((error: NodeJS.ErrnoException) => {
     const isMissing = isProgramMissing(program, error);
-    const cause = isMissing ? 'command not found' : (CAUSES[error.code ?? ''] ?? error.message);
+    const cause = isMissing ? 'command not found' : goReason(error);
     stdio.err(`${program}: ${cause}\n`);
     return isMissing ? NOT_FOUND : NOT_EXECUTABLE;
   });

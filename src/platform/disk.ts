@@ -10,9 +10,11 @@
 import fs, { constants } from 'node:fs';
 import { rename, rm } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { promisify, types } from 'node:util';
+import { promisify } from 'node:util';
 import { assert } from '../base/assert.ts';
+import { errorCode } from '../base/errors.ts';
 import type { Disk, DiskFile, OpenMode } from '../base/ports.ts';
+import { errnoText } from '../go-forms/errno.ts';
 import type { Log } from '../log/log.ts';
 
 const FILE_MODE = 0o600;
@@ -71,7 +73,7 @@ function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
       } catch (cause) {
         if (!isUnsupported(cause)) throw cause;
         const message = `the file system of ${path} cannot sync a directory, which a data directory needs`;
-        throw Object.assign(new Error(message), { code: codeOf(cause) });
+        throw Object.assign(new Error(message), { code: errorCode(cause) ?? '' });
       } finally {
         fs.closeSync(fd);
       }
@@ -134,15 +136,11 @@ function isDir(path: string): boolean {
 }
 
 function isMissing(cause: unknown): boolean {
-  return ['ENOENT', 'ENOTDIR'].includes(codeOf(cause));
+  return ['ENOENT', 'ENOTDIR'].includes(errorCode(cause) ?? '');
 }
 
 function isUnsupported(cause: unknown): boolean {
-  return ['EINVAL', 'ENOTSUP'].includes(codeOf(cause));
-}
-
-function codeOf(cause: unknown): string {
-  return types.isNativeError(cause) && 'code' in cause ? String(cause.code) : '';
+  return ['EINVAL', 'ENOTSUP'].includes(errorCode(cause) ?? '');
 }
 
 class SystemFile implements DiskFile {
@@ -292,20 +290,11 @@ function goMode(mode: number): string {
   return (kinds.join('') || '-') + bits.join('');
 }
 
-const REASONS: Readonly<Record<string, string>> = {
-  EACCES: 'permission denied',
-  EPERM: 'operation not permitted',
-  ENOTDIR: 'not a directory',
-  ENOENT: 'no such file or directory',
-  EROFS: 'read-only file system',
-  ENOSPC: 'no space left on device',
-};
-
 function withGoError(call: string, path: string, act: () => unknown): void {
   try {
     act();
   } catch (cause) {
-    const reason = REASONS[codeOf(cause)];
+    const reason = errnoText(errorCode(cause));
     if (reason === undefined) throw cause;
     throw new Error(`${call} ${path}: ${reason}`, { cause });
   }

@@ -3,7 +3,7 @@
 import { Resolver } from 'node:dns/promises';
 import { readFileSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
-import { errorMessage } from '../base/errors.ts';
+import { errorCode, errorMessage } from '../base/errors.ts';
 import { goArch } from '../base/version.ts';
 import type { DefaultHost } from '../config/validate.ts';
 import { nameLookup } from './name-lookup.ts';
@@ -74,10 +74,10 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 function lookupError(name: string, resolver: Resolver, error: unknown): Error {
-  const code = error instanceof Error && 'code' in error ? String(error.code) : '';
+  const code = errorCode(error) ?? '';
   const server = resolver.getServers()[0] ?? '';
   const on = /^[\d.]+$/.test(server) ? ` on ${server}:53` : server === '' ? '' : ` on ${server}`;
-  const reason = REASONS[code] ?? (error instanceof Error ? error.message : String(error));
+  const reason = REASONS[code] ?? errorMessage(error);
   return new Error(`lookup ${name}${on}: ${reason}`, { cause: error });
 }
 

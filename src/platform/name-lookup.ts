@@ -83,9 +83,9 @@ export class NameLookup {
 }
 
 function shared(inFlight: Map<string, Found>, subject: string, start: () => Found): Found {
-  const found = inFlight.get(subject) ?? start().finally(() => inFlight.delete(subject));
-  inFlight.set(subject, found);
-  return found;
+  return inFlight.getOrInsertComputed(subject, () =>
+    start().finally(() => inFlight.delete(subject)),
+  );
 }
 
 export const nameLookup = new NameLookup({

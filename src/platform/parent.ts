@@ -1,6 +1,7 @@
 /** Detects that the parent process has exited, even if it was killed. */
 
 import { fstatSync } from 'node:fs';
+import { errorCode } from '../base/errors.ts';
 import { memberClock } from './clock.ts';
 
 const POLL_MS = 200;
@@ -22,7 +23,7 @@ function isRunning(pid: number): boolean {
   try {
     return process.kill(pid, 0);
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code !== 'ESRCH';
+    return errorCode(error) !== 'ESRCH';
   }
 }
 

@@ -9,6 +9,7 @@
 
 import { readFileSync } from 'node:fs';
 import net, { type BoundSocket, type ListenOptions } from 'node:net';
+import { errorCode } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { memoryLimitBytes } from '../base/memory-limit.ts';
 
@@ -79,7 +80,7 @@ function bindSocket(address: ListenOptions): BoundSocket {
   try {
     return new net.BoundSocket({ ...address, host: '::' });
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') throw error;
+    if (errorCode(error) === 'EADDRINUSE') throw error;
     return new net.BoundSocket({ ...address, host: '0.0.0.0' });
   }
 }

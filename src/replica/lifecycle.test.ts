@@ -12,7 +12,7 @@ import {
 import { LoneReplica, SilentPeers } from '../../test/support/lone-replica.ts';
 import { errors } from '../base/errors.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
-import { openStorage } from '../member/storage.ts';
+import { openReplicatedStore } from '../member/replicated-store.ts';
 import type { MemoryDisk } from '../platform/memory-disk.ts';
 import { encodeJointChange } from './apply/entry.ts';
 import { loadPeerSnapshot } from './snapshot/snapshot.ts';
@@ -116,7 +116,9 @@ describe('no file stays open', () => {
       throw new Error('no port');
     };
     const dataDir = { disk: lone.disk, engine: lone.engine };
-    await expect(openStorage({ ...lone.options, dataDir, connect })).rejects.toThrow('no port');
+    await expect(openReplicatedStore({ ...lone.options, dataDir, connect })).rejects.toThrow(
+      'no port',
+    );
     expect(openFiles()).toEqual([]);
   });
 
@@ -196,7 +198,11 @@ it('a member calls onRemoved a second after it has applied its own removal', asy
   );
   let removals = 0;
   const dataDir = { disk: lone.disk, engine: lone.engine };
-  const { replica } = await openStorage({ ...lone.options, dataDir, onRemoved: () => removals++ });
+  const { replica } = await openReplicatedStore({
+    ...lone.options,
+    dataDir,
+    onRemoved: () => removals++,
+  });
   replica.start();
   await lone.clock.settle();
   await replica.whenMembersSettled();

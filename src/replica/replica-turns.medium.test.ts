@@ -16,7 +16,7 @@ import { errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { EMPTY_BYTES, type LeaseId, type MemberId } from '../base/types.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
-import { openStorage } from '../member/storage.ts';
+import { openReplicatedStore } from '../member/replicated-store.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { Message } from '../raft/messages.ts';
 import type { SnapMessage } from '../raft/peers.ts';
@@ -656,7 +656,9 @@ describe('a follower after an event loop stall', () => {
     const { lone, peers, hear, taken, clock, events } = await follower();
     await lone.close();
     const dataDir = { disk: lone.disk, engine: lone.engine.restart() };
-    const { replica } = await lone.whileRunning(openStorage({ ...lone.options, dataDir, ...more }));
+    const { replica } = await lone.whileRunning(
+      openReplicatedStore({ ...lone.options, dataDir, ...more }),
+    );
     replica.start();
     Object.assign(events, peers.events);
     return { replica, hear, taken, clock, events };

@@ -1,5 +1,7 @@
 /** Errors of the backend. Each one names the file or directory that caused it. */
 
+import { errorCode, errorMessage, firstError } from '../base/errors.ts';
+
 /** `corrupt` can be repaired from the WAL or a peer; `format` needs a newer release. */
 type EngineErrorKind = 'locked' | 'corrupt' | 'format' | 'unreadable' | 'failed';
 
@@ -20,7 +22,7 @@ export class EngineError extends Error {
   readonly path: string;
 
   constructor(kind: EngineErrorKind, path: string, cause: unknown) {
-    super(`${TEXTS[kind]} ${path}: ${String(fieldOf(cause, 'message') ?? cause)}`, { cause });
+    super(`${TEXTS[kind]} ${path}: ${errorMessage(cause)}`, { cause });
     this.kind = kind;
     this.path = path;
   }
@@ -40,10 +42,15 @@ export function nullIfCorrupt(error: unknown): null {
 }
 
 /** Classifies an error from LevelDB or the file system. */
-export function engineError(path: string, error: unknown, otherwise: EngineErrorKind): EngineError {
+export function engineError(
+  path: string,
+  thrown: unknown,
+  otherwise: EngineErrorKind,
+): EngineError {
+  const error = firstError(thrown);
   if (error instanceof EngineError) return error;
-  const reason = fieldOf(error, 'cause') ?? error;
-  const code = fieldOf(reason, 'code');
+  const reason = (Error.isError(error) ? error.cause : undefined) ?? error;
+  const code = errorCode(reason);
   if (code === 'LEVEL_LOCKED') return new EngineError('locked', path, reason);
   return new EngineError(code === 'LEVEL_CORRUPTION' ? 'corrupt' : otherwise, path, reason);
 }
@@ -51,14 +58,9 @@ export function engineError(path: string, error: unknown, otherwise: EngineError
 /** Classifies an error from reading a file that must exist. A bad sector counts as damage. */
 export function readError(path: string, error: unknown): EngineError {
   if (isMissing(error)) return corrupt(path, 'the file is missing');
-  return engineError(path, error, fieldOf(error, 'code') === 'EIO' ? 'corrupt' : 'unreadable');
+  return engineError(path, error, errorCode(error) === 'EIO' ? 'corrupt' : 'unreadable');
 }
 
 export function isMissing(error: unknown): boolean {
-  return fieldOf(error, 'code') === 'ENOENT';
-}
-
-/** Reads an error's field without `instanceof Error`, which is false for Node's errors in Jest. */
-function fieldOf(error: unknown, name: string): unknown {
-  return typeof error === 'object' && error !== null ? Reflect.get(error, name) : undefined;
+  return errorCode(error) === 'ENOENT';
 }

@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs';
 import { open, readFile, rm, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { closing } from '../base/closing.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { fdatasync } from '../platform/file-sync.ts';
 import { readError } from './errors.ts';
@@ -31,15 +32,11 @@ export async function createFile(
   parts: readonly Buffer[],
   syncs: boolean,
 ): Promise<void> {
-  const file = await open(path, 'wx', FILE_MODE);
-  try {
-    for (const part of parts) {
-      for (let at = 0; at < part.length;) at += (await file.write(part, at)).bytesWritten;
-    }
-    if (syncs) await fdatasync(file);
-  } finally {
-    await file.close();
+  await using file = closing(await open(path, 'wx', FILE_MODE));
+  for (const part of parts) {
+    for (let at = 0; at < part.length;) at += (await file.write(part, at)).bytesWritten;
   }
+  if (syncs) await fdatasync(file);
 }
 
 /** Replaces a file atomically and durably. */

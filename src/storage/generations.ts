@@ -49,21 +49,19 @@ export async function openCurrent(path: string, options: GenerationOptions): Pro
   if (!hasFormat && (names.includes(CREATING_FILE) || !hasDatabase(names)))
     return create(path, options);
   const current = hasFormat ? await reopen(path, options) : await migrate(path, options);
-  try {
-    // Another process may have switched generations between our reading FORMAT and locking.
-    if ((await readGeneration(path)) !== current.number) {
-      throw new EngineError('locked', path, 'it has just installed a snapshot');
-    }
-    const others = [0, ...(await generationsIn(path))].filter((other) => other !== current.number);
-    // A killed process may have replaced FORMAT without syncing the directory. Sync it first, or
-    // after a power loss the old FORMAT could name a generation that is removed here.
-    if (others.length > 0) await syncDirectory(path, options.syncs);
-    for (const other of others) await removeGeneration(path, other, options.syncs);
-    return current;
-  } catch (error) {
-    await current.database.close();
-    throw error;
+  await using opened = new AsyncDisposableStack();
+  opened.defer(() => current.database.close());
+  // Another process may have switched generations between our reading FORMAT and locking.
+  if ((await readGeneration(path)) !== current.number) {
+    throw new EngineError('locked', path, 'it has just installed a snapshot');
   }
+  const others = [0, ...(await generationsIn(path))].filter((other) => other !== current.number);
+  // A killed process may have replaced FORMAT without syncing the directory. Sync it first, or
+  // after a power loss the old FORMAT could name a generation that is removed here.
+  if (others.length > 0) await syncDirectory(path, options.syncs);
+  for (const other of others) await removeGeneration(path, other, options.syncs);
+  opened.move();
+  return current;
 }
 
 /** Writes a generation beside the current one. Leaves nothing behind if it fails. */
@@ -120,17 +118,15 @@ async function migrate(path: string, options: GenerationOptions): Promise<Genera
   // An interrupted migration or snapshot install may have left a generation with this number.
   await removeGeneration(path, number, options.syncs);
   const next = await buildGeneration(path, number, legacy.rows(), options);
-  try {
-    // After damage, the stored totals may be wrong. Deleting them makes `RowTable.open` recount.
-    if (legacy.findings.length > 0) await next.database.write([{ key: TOTALS_ROW, value: null }]);
-    await next.database.scrub(async () => {});
-    for (const error of legacy.findings) options.onNotice?.('error', OLD_DAMAGE, { path, error });
-    await assertUnlocked(generationPath(path, from));
-    await switchGeneration(path, number, options.syncs);
-  } catch (error) {
-    await next.database.close();
-    throw error;
-  }
+  await using opened = new AsyncDisposableStack();
+  opened.defer(() => next.database.close());
+  // After damage, the stored totals may be wrong. Deleting them makes `RowTable.open` recount.
+  if (legacy.findings.length > 0) await next.database.write([{ key: TOTALS_ROW, value: null }]);
+  await next.database.scrub(async () => {});
+  for (const error of legacy.findings) options.onNotice?.('error', OLD_DAMAGE, { path, error });
+  await assertUnlocked(generationPath(path, from));
+  await switchGeneration(path, number, options.syncs);
+  opened.move();
   options.onNotice?.('info', 'migrated the backend; earlier releases cannot open it', fields);
   return next;
 }

@@ -11,6 +11,7 @@ import { randomUUID } from 'node:crypto';
 import { closeSync, fstatSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { mkdtemp, rm, symlink } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
+import { errorCode } from '../base/errors.ts';
 import { unsandboxed } from '../base/unsandboxed.ts';
 import { systemDisk } from '../platform/disk.ts';
 
@@ -114,7 +115,7 @@ export async function tryLockFile(path: string, scratch: string): Promise<Unlock
       const fd = openSync(path, WINDOWS_EXCLUSIVE);
       return async () => closeSync(fd);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EBUSY') return null;
+      if (errorCode(error) === 'EBUSY') return null;
       throw error;
     }
   }

@@ -6,6 +6,7 @@
 import { X509Certificate } from 'node:crypto';
 import { isIP, isIPv6 } from 'node:net';
 import { runInNewContext } from 'node:vm';
+import { errorMessage } from '../base/errors.ts';
 import { writePem } from '../config/pem.ts';
 import { NameTag } from './alt-names.ts';
 import { DerError } from './der.ts';
@@ -162,7 +163,7 @@ function namesMatch(
     });
     void Promise.allSettled(watched).then((results) => {
       const failure = results.findLast((result) => result.status === 'rejected');
-      resolve(failure === undefined ? '' : ` (${(failure.reason as Error).message})`);
+      resolve(failure === undefined ? '' : ` (${errorMessage(failure.reason)})`);
     });
   });
 }

@@ -147,17 +147,6 @@ export function handshakeError({ code = '', message }: CodedError): string {
   return HANDSHAKE_ERRORS[code] ?? weakness(message) ?? message;
 }
 
-/** Formats a file read error as Go does. */
-export function fileError(path: string, { code = '', message }: CodedError): string {
-  const reasons: Readonly<Record<string, string>> = {
-    ENOENT: 'open: no such file or directory',
-    EACCES: 'open: permission denied',
-    EISDIR: 'read: is a directory',
-  };
-  const [verb, reason] = (reasons[code] ?? '').split(': ');
-  return reason === undefined ? message : `${verb} ${path}: ${reason}`;
-}
-
 /**
  * Node's internal TLS handle, which has OpenSSL's verification result. For accepted sockets, Node's
  * public API exposes that result only through a `tls.Server`.

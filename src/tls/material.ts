@@ -9,12 +9,14 @@
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
+import { errorCode, errorMessage } from '../base/errors.ts';
 import { type PemBlock, readPem, whyUnread } from '../config/pem.ts';
+import { readFileError } from '../go-forms/errno.ts';
 import type { Log } from '../log/log.ts';
 import { loadCertificate } from './certificate.ts';
 import { openSslCiphers } from './cipher-suites.ts';
 import { readItem, sequenceOf, Tag } from './der.ts';
-import { fileError, weakness } from './go-errors.ts';
+import { weakness } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
 import { certificatesIn, systemTrust, Trust } from './trust.ts';
 
@@ -61,7 +63,7 @@ function readFile(path: string): Buffer {
   try {
     return readFileSync(path);
   } catch (error) {
-    throw new TlsError(fileError(path, error as NodeJS.ErrnoException), { cause: error });
+    throw new TlsError(readFileError(path, error), { cause: error });
   }
 }
 
@@ -157,7 +159,7 @@ export class Material {
       return this.#pair.get();
     } catch (error) {
       if (!(error instanceof TlsError)) throw error;
-      const isGone = (error.cause as NodeJS.ErrnoException | undefined)?.code === 'ENOENT';
+      const isGone = errorCode(error.cause) === 'ENOENT';
       const whose = this.#role === 'server' ? 'peer' : 'client';
       const what = isGone ? `find ${whose} cert files` : `create ${whose} certificate`;
       const [certFile, keyFile] = this.#files;
@@ -294,7 +296,7 @@ export function openSslProblem(options: SecureContextOptions): string | null {
     createSecureContext(options);
     return null;
   } catch (error) {
-    return (error as Error).message;
+    return errorMessage(error);
   }
 }
 

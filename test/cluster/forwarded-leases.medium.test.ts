@@ -10,7 +10,7 @@ import { unaryMethods } from '../../src/client/rpc.ts';
 import { configFromOptions } from '../../src/config/options.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { startMember } from '../../src/member/member.ts';
-import { MemoryDataDir } from '../../src/member/storage.ts';
+import { MemoryDataDir } from '../../src/member/memory-data-dir.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { FaultProxy } from '../../src/platform/fault-proxy.ts';
 import { nameLookup } from '../../src/platform/name-lookup.ts';

@@ -315,7 +315,7 @@ it('advance() waits for an endless writer once, and for a chain again after that
 it('advance() ends beside a loop that bypasses the client port, and warns of it', async () => {
   const warnings = spyOnWarnings(BUSY);
   await using etcd = await startEtcd({ time: 'manual' });
-  const { lease } = Reflect.get(etcd, 'member').served.services;
+  const { lease } = Reflect.get(etcd, 'member').api.services;
   const grant = async () => lease.leaseGrant({ id: 0n, ttl: 600 });
   expect(await beside([grant], () => etcd.advance('12s'), 20_000)).toEqual([]);
   expect(warnings()).toHaveLength(1);

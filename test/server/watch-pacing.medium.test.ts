@@ -6,7 +6,7 @@ import { configFromOptions } from '../../src/config/options.ts';
 import { connect, type EtcdClient, type Watcher } from '../../src/index.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { startMember } from '../../src/member/member.ts';
-import { MemoryDataDir } from '../../src/member/storage.ts';
+import { MemoryDataDir } from '../../src/member/memory-data-dir.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { HOLD_MS_MAX, RESPONSES_BURST } from '../../src/server/services/watch-pacer.ts';
 import { startEtcd } from '../support/kit.ts';

@@ -6,7 +6,11 @@ import { keyFromText, type LeaseId, NO_LEASE } from '../../src/base/types.ts';
 import type { Settings } from '../../src/config/flags.ts';
 import { configFromOptions } from '../../src/config/options.ts';
 import { silentLog } from '../../src/log/log.ts';
-import { openStorage, type Storage, type StorageOptions } from '../../src/member/storage.ts';
+import {
+  openReplicatedStore,
+  type ReplicatedStore,
+  type StoreOptions,
+} from '../../src/member/replicated-store.ts';
 import { MemoryDisk } from '../../src/platform/memory-disk.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import type { LinkState, PeerEvents, Peers } from '../../src/raft/peers.ts';
@@ -87,11 +91,11 @@ export class LoneReplica {
   snapshots: number[] = [];
   leasesExpired = 0;
   #life = 0;
-  #options: StorageOptions | null = null;
+  #options: StoreOptions | null = null;
   #started: Bootstrapped | null = null;
-  #storage: Storage | null = null;
+  #storage: ReplicatedStore | null = null;
 
-  get storage(): Storage {
+  get storage(): ReplicatedStore {
     return must(this.#storage, 'the replica was started');
   }
 
@@ -100,7 +104,7 @@ export class LoneReplica {
   }
 
   /** The options with which the storage was opened. */
-  get options(): StorageOptions {
+  get options(): StoreOptions {
     return must(this.#options, 'the replica was started');
   }
 
@@ -158,7 +162,7 @@ export class LoneReplica {
       },
       onRemoved() {},
     };
-    this.#storage = await this.whileRunning(openStorage(this.#options));
+    this.#storage = await this.whileRunning(openReplicatedStore(this.#options));
     this.replica.start();
     await clock.settle();
   }

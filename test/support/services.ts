@@ -8,7 +8,7 @@ import type { Stop } from '../../src/base/ports.ts';
 import { decode, encode, type Reader, type Writer } from '../../src/codec/wire.ts';
 import { type Log, silentLog } from '../../src/log/log.ts';
 import { Observation } from '../../src/member/observation/observation.ts';
-import { createServices, type PeerCalls } from '../../src/member/services.ts';
+import { createApi, type PeerCalls } from '../../src/member/services.ts';
 import type { Caller } from '../../src/server/calls/access.ts';
 import type { Input, Method, Output } from '../../src/server/calls/rpc.ts';
 import { authOptions } from './auth.ts';
@@ -126,7 +126,7 @@ export async function startServices(
   const { config } = member.options;
   const observation = new Observation(config, log, new Boundary(log));
   const yields = { count: 0, between: () => {} };
-  const served = createServices({
+  const served = createApi({
     config,
     clock,
     random: { below: () => 0, u64: () => 0n },
@@ -139,7 +139,7 @@ export async function startServices(
         });
       }),
     log,
-    storage,
+    store: storage,
     auth,
     observation,
     isDamaged,

@@ -130,12 +130,12 @@ it("an idle watch outlasts the proxy's timeout, and its revision keeps up with c
 
   await page.getByRole('link', { name: 'watch' }).click();
   await expect.poll(() => sockets[1]?.isClosed()).toBe(true);
-  await etcd.put('other', '');
-  const revision = await etcd.put('other', '');
+  await etcd.client.put('other', '');
+  const { revision } = await etcd.client.put('other', '');
   await etcd.client.compact(revision);
   await expect.poll(() => received.at(-1)).toContain(`"revision":"${revision}"`);
   await etcd.restart();
-  await etcd.put('quiet/k', '');
+  await etcd.client.put('quiet/k', '');
   await expectRows(page, ['quiet/k', expect.stringContaining('Reconnected')]);
 });
 

@@ -3,6 +3,7 @@
  * be abbreviated to any unambiguous prefix, and usage errors have the same messages.
  */
 
+import { errorMessage, firstError } from '../../base/errors.ts';
 import { suggestFlag } from '../../base/spelling.ts';
 import {
   durationErrorText,
@@ -79,11 +80,12 @@ export async function execute(
     await run({ ...call, ...output });
     return 0;
   } catch (error) {
-    const text = error instanceof Error ? error.message : String(error);
+    const text = errorMessage(error);
     const hint = program.hints?.find(([pattern]) => pattern.test(text));
     if (hint !== undefined) output.err(`Hint: ${hint[1]}\n`);
     if (text !== '') output.err(`Error: ${text}\n`);
-    return error instanceof CommandError ? error.exitCode : Exit.ERROR;
+    const first = firstError(error);
+    return first instanceof CommandError ? first.exitCode : Exit.ERROR;
   }
 }
 
@@ -246,7 +248,7 @@ function set(flag: Flag, text: string, values: Map<string, string[]>): string | 
     const place = goQuote(`${short}--${flag.name}`);
     return `invalid argument ${goQuote(text)} for ${place} flag: ${read.problem}`;
   }
-  values.set(flag.name, [...(values.get(flag.name) ?? []), read.value]);
+  values.getOrInsert(flag.name, []).push(read.value);
   return null;
 }
 

@@ -149,9 +149,7 @@ export function inheritedFlags(path: Path): readonly Flag[] {
 const flagsByPath = new WeakMap<Path, readonly Flag[]>();
 
 export function allFlags(path: Path): readonly Flag[] {
-  const flags = flagsByPath.get(path) ?? [...ownFlags(path), ...inheritedFlags(path)];
-  flagsByPath.set(path, flags);
-  return flags;
+  return flagsByPath.getOrInsertComputed(path, () => [...ownFlags(path), ...inheritedFlags(path)]);
 }
 
 export function last(path: Path): Command {

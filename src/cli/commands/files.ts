@@ -1,16 +1,7 @@
 /** Helpers for user-supplied paths, with the error messages of Go's `os` package. */
 
 import { type Stats, statSync } from 'node:fs';
-
-const reasons: ReadonlyMap<unknown, string> = new Map([
-  ['ENOENT', 'no such file or directory'],
-  ['ENOTDIR', 'not a directory'],
-  ['EISDIR', 'is a directory'],
-  ['EACCES', 'permission denied'],
-  ['ENAMETOOLONG', 'file name too long'],
-  ['ENOSPC', 'no space left on device'],
-  ['EROFS', 'read-only file system'],
-]);
+import { goReason } from '../../go-forms/errno.ts';
 
 /** Like `statSync`, but throws with Go's error message. */
 export function statOf(path: string): Stats {
@@ -30,9 +21,7 @@ export function exists(path: string): boolean {
 }
 
 export function pathError(operation: string, path: string, cause: unknown): Error {
-  const code = cause instanceof Error && 'code' in cause ? cause.code : null;
-  const reason = reasons.get(code) ?? (cause instanceof Error ? cause.message : String(cause));
-  return new Error(`${operation} ${path}: ${reason}`, { cause });
+  return new Error(`${operation} ${path}: ${goReason(cause)}`, { cause });
 }
 
 /** Joins the non-empty parts of a path with single slashes, in place of Go's `filepath.Join`. */

@@ -1,5 +1,6 @@
 /** Discovers client endpoints from a domain's SRV records. TLS endpoints come first. */
 
+import { errorMessage } from '../../base/errors.ts';
 import { serviceResolver } from '../../platform/hosts.ts';
 import { CommandError, Exit } from './command.ts';
 
@@ -24,7 +25,7 @@ export async function recordsOfDomain(domain: string, suffix: string): Promise<C
         endpoints.push({ url: `${scheme}://${host.replace(/\.$/, '')}:${port}`, priority });
       }
     } catch (error) {
-      problems.push(error instanceof Error ? error.message : String(error));
+      problems.push(errorMessage(error));
     }
   }
   if (problems.length < 2) return endpoints;

@@ -106,7 +106,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
       if (!interrupt.aborted) cluster.hint(NO_RESPONSE);
       throw interrupted('context deadline exceeded');
     }
-    throw error instanceof Error ? interrupted(error.message) : error;
+    throw Error.isError(error) ? interrupted(error.message) : error;
   } finally {
     await file.close().catch(() => undefined);
     await rm(part, { force: true });

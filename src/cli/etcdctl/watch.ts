@@ -8,6 +8,7 @@ import { WatchQueue } from '../../client/watch/watch-queue.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../codec/key-value.ts';
 import { goQuote, goQuoteBytes } from '../../config/go-text.ts';
+import { errnoText } from '../../go-forms/errno.ts';
 import { drainStdio } from '../../platform/stdio.ts';
 import { type Call, type Command, CommandError, Exit, type Output } from '../commands/command.ts';
 import { readCommand } from '../commands/command-line.ts';
@@ -258,7 +259,7 @@ interface ChildExit {
 /** Returns Go's error message for a failed child process, or null if it succeeded. */
 export function problemOf(name: string, { error, status, signal }: ChildExit): string | null {
   if (error !== undefined) {
-    const reason = LOOKUP_REASONS[error.code ?? ''];
+    const reason = errnoText(error.code);
     // Go's PATH search skips files that it cannot read or execute, so they count as not found.
     const isMissing = reason !== undefined && !name.includes('/');
     if (isMissing) return `exec: ${goQuote(name)}: executable file not found in $PATH`;
@@ -267,12 +268,6 @@ export function problemOf(name: string, { error, status, signal }: ChildExit): s
   if (signal !== null) return `signal: ${SIGNAL_TEXTS[signal] ?? signal}`;
   return status === 0 ? null : `exit status ${status}`;
 }
-
-const LOOKUP_REASONS: Readonly<Record<string, string>> = {
-  EACCES: 'permission denied',
-  ENOENT: 'no such file or directory',
-  ENOTDIR: 'not a directory',
-};
 
 const SIGNAL_TEXTS: { readonly [signal in NodeJS.Signals]?: string } = {
   SIGHUP: 'hangup',

@@ -1,10 +1,12 @@
 /** Brings a copy of a stopped member's backend up to the end of its WAL. */
 
+import { closing } from '../../base/closing.ts';
+import { errorMessage } from '../../base/errors.ts';
 import type { Engine } from '../../base/ports.ts';
 import { hexId, type MemberId } from '../../base/types.ts';
 import { configFromOptions } from '../../config/options.ts';
 import { type Log, silentLog } from '../../log/log.ts';
-import { openAuth } from '../../member/storage.ts';
+import { openAuth } from '../../member/auth-providers.ts';
 import { systemClock, yieldToLoop } from '../../platform/clock.ts';
 import type { Entry } from '../../raft/messages.ts';
 import { openState } from '../../replica/apply/open-state.ts';
@@ -47,7 +49,7 @@ export async function applyWal(
     const kinds = [DamageError, WalCorruptError, BootstrapError];
     if (!kinds.some((kind) => error instanceof kind)) throw error;
     throw new Error(
-      `cannot restore the member's last writes: ${(error as Error).message}. If the member has a ` +
+      `cannot restore the member's last writes: ${errorMessage(error)}. If the member has a ` +
         '--wal-dir, pass it as --source-wal-dir. To restore without those writes, pass --skip-wal',
       { cause: error },
     );
@@ -55,20 +57,17 @@ export async function applyWal(
   if (entries.length === 0) return;
   const { config } = configFromOptions({ dataDir: member.dataDir });
   const auth = openAuth(config, systemClock, silentLog());
-  try {
-    const parts = { config, auth, clock: systemClock, yieldToLoop, v2: v2Backend };
-    const state = await openState({ ...parts, space: () => true }, await RowTable.open(engine));
-    await replay({ ...parts, state, signal }, entries);
-    if (state.members.get(owner) === null && !state.members.isRemoved(owner)) {
-      throw new Error(
-        `the WAL in ${member.walDir} belongs to ${hexId(owner)}, which is not a member in this ` +
-          'data directory. Correct --source-wal-dir, or pass --skip-wal',
-      );
-    }
-    await flushState(state);
-  } finally {
-    await auth.passwords.close();
+  await using _passwords = closing(auth.passwords);
+  const parts = { config, auth, clock: systemClock, yieldToLoop, v2: v2Backend };
+  const state = await openState({ ...parts, space: () => true }, await RowTable.open(engine));
+  await replay({ ...parts, state, signal }, entries);
+  if (state.members.get(owner) === null && !state.members.isRemoved(owner)) {
+    throw new Error(
+      `the WAL in ${member.walDir} belongs to ${hexId(owner)}, which is not a member in this ` +
+        'data directory. Correct --source-wal-dir, or pass --skip-wal',
+    );
   }
+  await flushState(state);
   log.info('applied the WAL entries that the backend lacked', {
     entries: entries.length,
     'not-known-to-be-committed': entries.filter(({ index }) => index > commit).length,

@@ -1,5 +1,6 @@
 /** The commands of etcdutl: their flags and texts, and what each one does. */
 
+import { errorMessage } from '../../base/errors.ts';
 import { SERVER_VERSION } from '../../base/version.ts';
 import { yieldToLoop } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
@@ -193,7 +194,7 @@ const defragCommand: Command = {
     try {
       await defragment(dataDir, Number(call.flag('timeout')), consoleLog(call));
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error);
+      const reason = errorMessage(error);
       throw new Error(`Failed to defragment etcd data[${dataDir}] (${reason})`, { cause: error });
     }
   },

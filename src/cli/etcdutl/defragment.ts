@@ -1,5 +1,6 @@
 /** `defrag`: frees the disk space of deleted rows in a stopped member's data directory. */
 
+import { closing } from '../../base/closing.ts';
 import { goDuration } from '../../go-forms/duration.ts';
 import { humanBytes } from '../../go-forms/human-bytes.ts';
 import type { Log } from '../../log/log.ts';
@@ -18,22 +19,18 @@ export async function defragment(dataDir: string, timeoutMs: number, log: Log): 
 }
 
 async function compact(path: string, timeoutMs: number, log: Log): Promise<void> {
-  const engine = await openDatabase(path, timeoutMs, log);
-  try {
-    const since = systemClock.monotonic();
-    const before = await engine.sizeOnDisk();
-    log.info('defragmenting', { path, ...sizeFields(before) });
-    await engine.compact();
-    const after = await engine.sizeOnDisk();
-    log.info('finished defragmenting directory', {
-      path,
-      'current-db-size-bytes-diff': after - before,
-      ...sizeFields(after),
-      took: goDuration(systemClock.monotonic() - since),
-    });
-  } finally {
-    await engine.close();
-  }
+  await using engine = closing(await openDatabase(path, timeoutMs, log));
+  const since = systemClock.monotonic();
+  const before = await engine.sizeOnDisk();
+  log.info('defragmenting', { path, ...sizeFields(before) });
+  await engine.compact();
+  const after = await engine.sizeOnDisk();
+  log.info('finished defragmenting directory', {
+    path,
+    'current-db-size-bytes-diff': after - before,
+    ...sizeFields(after),
+    took: goDuration(systemClock.monotonic() - since),
+  });
 }
 
 function sizeFields(bytes: number): Readonly<Record<string, string | number>> {

@@ -35,20 +35,16 @@ export async function whileStopped<T>(
   source: ReadOnly,
   read: (scratch: string) => Promise<T>,
 ): Promise<T> {
+  await using held = new AsyncDisposableStack();
   const scratch = await makeScratch(source.scratchIn);
-  const unlocks: Unlock[] = [];
-  try {
-    for (const file of await lockFilesOf(source.database)) {
-      unlocks.push(await lock(source, file, scratch));
-    }
-    const before = stateOf(source);
-    return await read(scratch).finally(() => {
-      if (stateOf(source) !== before) throw new EngineError('locked', source.database, CHANGED);
-    });
-  } finally {
-    for (const unlock of unlocks) await unlock();
-    await systemDisk.remove(scratch);
+  held.defer(() => systemDisk.remove(scratch));
+  for (const file of await lockFilesOf(source.database)) {
+    held.defer(await lock(source, file, scratch));
   }
+  const before = stateOf(source);
+  return await read(scratch).finally(() => {
+    if (stateOf(source) !== before) throw new EngineError('locked', source.database, CHANGED);
+  });
 }
 
 /** LevelDB syncs its directory even for scratch data, which a shared folder may not support. */

@@ -11,6 +11,7 @@
 import { resolve } from 'node:path';
 import { must } from '../../base/assert.ts';
 import { buckets, metaRows } from '../../base/buckets.ts';
+import { closing } from '../../base/closing.ts';
 import type { Disk, Engine, StagedRows } from '../../base/ports.ts';
 import { EMPTY_BYTES, hexId } from '../../base/types.ts';
 import { ValueError } from '../../base/value-error.ts';
@@ -169,7 +170,7 @@ export async function newCluster(options: RestoreOptions): Promise<NewCluster> {
     initialClusterUrls(initialCluster);
   } catch (error) {
     // Throw only the URL error itself, without the context that is added for the server's startup.
-    throw error instanceof ValueError && error.cause instanceof Error ? error.cause : error;
+    throw error instanceof ValueError && Error.isError(error.cause) ? error.cause : error;
   }
   const problem = await initialClusterProblem(settings, new PeerUrls(resolveHost, systemClock));
   if (problem !== null) throw new Error(problem);
@@ -190,11 +191,9 @@ async function createDataDir(
   const stagingDir = stagingDirOf(dataDir);
   const snapDir = join(stagingDir, 'snap');
   await systemDisk.makeDir(snapDir);
-  const engine = await LevelEngine.open(join(snapDir, 'db'));
-  try {
+  {
+    await using engine = closing(await LevelEngine.open(join(snapDir, 'db')));
     await fillRows(engine, items, cluster, options);
-  } finally {
-    await engine.close();
   }
   await createWal(systemDisk, stagingWalDir(dataDir, walDir), cluster);
   options.signal.throwIfAborted();
@@ -290,10 +289,6 @@ function positionOf({ members, log }: NewCluster): SnapshotMetadata {
 export async function createWal(disk: Disk, dir: string, cluster: NewCluster): Promise<void> {
   const { metadata, entries, hardState } = cluster.log;
   const options = { clock: systemClock };
-  const wal = await Wal.create(disk, dir, metadata, options, { entries, hardState });
-  try {
-    await wal.saveSnapshot(positionOf(cluster));
-  } finally {
-    await wal.close();
-  }
+  await using wal = closing(await Wal.create(disk, dir, metadata, options, { entries, hardState }));
+  await wal.saveSnapshot(positionOf(cluster));
 }

@@ -4,6 +4,8 @@
  */
 
 import { createHash } from 'node:crypto';
+import { closing } from '../../base/closing.ts';
+import { errorMessage } from '../../base/errors.ts';
 import type { DiskFile } from '../../base/ports.ts';
 import { readMeta } from '../../bbolt/format.ts';
 import type { BboltReader } from '../../bbolt/reader.ts';
@@ -28,17 +30,11 @@ const VERSION = 2;
 
 /** Opens the file read-only, and closes it once `use` has settled. */
 export async function withFile<T>(path: string, use: (file: SnapshotFile) => Promise<T>) {
-  let file: DiskFile;
-  try {
-    file = await systemDisk.open(path, 'read');
-  } catch (error) {
+  const fail = (error: unknown): never => {
     throw pathError('open', path, error);
-  }
-  try {
-    return await use({ file, bytes: await file.size() });
-  } finally {
-    await file.close();
-  }
+  };
+  await using file = closing(await systemDisk.open(path, 'read').catch(fail));
+  return await use({ file, bytes: await file.size() });
 }
 
 /** Throws if bbolt would refuse the file, or if it is truncated. */
@@ -90,6 +86,6 @@ function openProblem(first: Buffer, bytes: number): string | null {
 
 /** etcd's message for a failed integrity check. We report only the first error. */
 export function integrityText(error: unknown): string {
-  const reason = error instanceof Error ? error.message : String(error);
+  const reason = errorMessage(error);
   return `snapshot file integrity check failed. 1 errors found.\n${reason}`;
 }

@@ -5,6 +5,7 @@
 
 import { buckets, keyInBucket, metaRows, rowKey } from '../../base/buckets.ts';
 import { crc32c } from '../../base/crc32c.ts';
+import { errorMessage } from '../../base/errors.ts';
 import type { Row } from '../../base/ports.ts';
 import type { Key } from '../../base/types.ts';
 import { parseVersion } from '../../base/version.ts';
@@ -121,7 +122,7 @@ function addItem(walk: Walk, bucket: string, { key, value }: Row): void {
 function addRecord(walk: Walk, key: string, value: Uint8Array): void {
   const fail = (what: string, cause: unknown): never => {
     const quoted = JSON.stringify(Buffer.from(key, 'latin1').toString('hex'));
-    const reason = cause instanceof Error ? cause.message : String(cause);
+    const reason = errorMessage(cause);
     const text = `cannot ${what}, key: ${quoted} err: ${reason}`;
     throw new Error(`error during bucket key iteration, name: "key" err: ${text}`, { cause });
   };

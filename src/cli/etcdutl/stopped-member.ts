@@ -2,6 +2,7 @@
 
 import { existsSync, readdirSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { errorCode } from '../../base/errors.ts';
 import { pause } from '../../base/ports.ts';
 import type { Log } from '../../log/log.ts';
 import { systemClock } from '../../platform/clock.ts';
@@ -28,7 +29,7 @@ export function namesIn(path: string): readonly string[] {
   try {
     return readdirSync(path);
   } catch (error) {
-    if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')) return [];
+    if (['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return [];
     throw pathError('open', path, error);
   }
 }

@@ -7,6 +7,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
+import { closing } from '../../base/closing.ts';
 import type { Disk, DiskFile, Engine } from '../../base/ports.ts';
 import { encodeSnapFile, snapFile } from '../../codec/snappb.ts';
 import type { Log } from '../../log/log.ts';
@@ -58,53 +59,46 @@ export async function toEtcd(options: ToEtcdOptions): Promise<void> {
 
 async function convert(options: ToEtcdOptions, path: string, snapDir: string): Promise<void> {
   const { disk, dataDir, walDir, timeoutMs, force = false, log } = options;
-  const engine = await openDatabase(path, timeoutMs, log);
-  try {
-    // Check the WAL first. The snapshot record that the conversion appends would make a truncated
-    // WAL look complete, and etcd would then vote with an incomplete log.
-    const member = { disk, dataDir, walDir };
-    const wal = await readWal(member);
-    const get: GetRow = (key) => engine.get(key);
-    await checkDataLossMarkers(member);
-    await checkConsistency(member, backendPosition(get), wal);
-    refuseJointChange(storedPosition(get), wal.entries);
-    const problem = await v2Problem(engine, wal.entries);
-    if (problem !== null && !force) throw new Error(`${problem}. ${V2_REMEDY}`);
-    if (problem !== null) log.warn('converting without the v2 data', { reason: problem });
-    const oldest = oldestRelease(get, wal.entries);
-    const position = await writeState(disk, engine, snapDir);
-    await writeSnapshotRecord(await Wal.open(disk, walDir, { clock: systemClock }), position);
-    // A Windows folder refuses to rename a directory that has open files.
-    await engine.close();
-    const kept = await replaceDatabase(disk, snapDir);
-    log.info('converted the data directory; the old database is kept until you delete it', {
-      'data-dir': dataDir,
-      'applied-index': position.index,
-      path: kept,
-    });
-    log.info(`the oldest release of Go's etcd that can start on it is ${oldest}`, {
-      hint: "for an older one, start this server again, save a snapshot, and restore it with that release's etcdctl",
-    });
-  } finally {
-    await engine.close();
-  }
+  await using engine = closing(await openDatabase(path, timeoutMs, log));
+  // Check the WAL first. The snapshot record that the conversion appends would make a truncated
+  // WAL look complete, and etcd would then vote with an incomplete log.
+  const member = { disk, dataDir, walDir };
+  const wal = await readWal(member);
+  const get: GetRow = (key) => engine.get(key);
+  await checkDataLossMarkers(member);
+  await checkConsistency(member, backendPosition(get), wal);
+  refuseJointChange(storedPosition(get), wal.entries);
+  const problem = await v2Problem(engine, wal.entries);
+  if (problem !== null && !force) throw new Error(`${problem}. ${V2_REMEDY}`);
+  if (problem !== null) log.warn('converting without the v2 data', { reason: problem });
+  const oldest = oldestRelease(get, wal.entries);
+  const position = await writeState(disk, engine, snapDir);
+  await writeSnapshotRecord(await Wal.open(disk, walDir, { clock: systemClock }), position);
+  // A Windows folder refuses to rename a directory that has open files.
+  await engine.close();
+  const kept = await replaceDatabase(disk, snapDir);
+  log.info('converted the data directory; the old database is kept until you delete it', {
+    'data-dir': dataDir,
+    'applied-index': position.index,
+    path: kept,
+  });
+  log.info(`the oldest release of Go's etcd that can start on it is ${oldest}`, {
+    hint: "for an older one, start this server again, save a snapshot, and restore it with that release's etcdctl",
+  });
 }
 
 async function writeState(disk: Disk, engine: Engine, snapDir: string): Promise<SnapshotMetadata> {
   const { metadata, membership, image } = await openPeerSnapshot(engine, yieldToLoop, v2Backend);
-  try {
-    if (metadata.index === 0) throw new Error('the member has not applied any entries yet');
-    await writeFile(disk, nextDatabase(snapDir), async (file) => {
-      let at = 0;
-      for await (const chunk of image.read()) {
-        file.write(at, chunk);
-        at += chunk.length;
-      }
-      assert(at === image.bytes, 'a state is as long as it was said to be');
-    });
-  } finally {
-    await image.close();
-  }
+  await using _image = closing(image);
+  if (metadata.index === 0) throw new Error('the member has not applied any entries yet');
+  await writeFile(disk, nextDatabase(snapDir), async (file) => {
+    let at = 0;
+    for await (const chunk of image.read()) {
+      file.write(at, chunk);
+      at += chunk.length;
+    }
+    assert(at === image.bytes, 'a state is as long as it was said to be');
+  });
   const snap = encodeSnapFile({ metadata, data: membership });
   await writeFile(disk, `${snapDir}/${snapFile(metadata)}`, async (file) => file.write(0, snap));
   await disk.syncDir(snapDir);
@@ -117,13 +111,9 @@ async function writeFile(
   fill: (file: DiskFile) => Promise<void>,
 ): Promise<void> {
   await disk.remove(path);
-  const file = await disk.open(path, 'create');
-  try {
-    await fill(file);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+  await using file = closing(await disk.open(path, 'create'));
+  await fill(file);
+  await file.sync();
 }
 
 function refuseJointChange(position: SnapshotMetadata, entries: readonly Entry[]): void {

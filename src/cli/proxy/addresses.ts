@@ -86,7 +86,7 @@ async function tlsProblem(
   if (!url.startsWith('https:')) return 'it has no TLS, and --insecure-discovery is not set';
   const secureContext = clientContext({ cert: '', key: '', cacert: caFile }, log);
   const route = await routeTo(process.env, url).catch((error: Error) => error);
-  if (route instanceof Error) return route.message;
+  if (Error.isError(route)) return route.message;
   const options = {
     ...parseAddress('discovery-srv', url),
     socket: route.socket,

@@ -2,6 +2,7 @@
 
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { errorCode } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { Waits } from '../../client/waits.ts';
 import { joinHostPort } from '../../config/url.ts';
@@ -77,7 +78,7 @@ export async function startGateway(call: Call, log: Log): Promise<RunningProxy> 
         return;
       } catch (error) {
         member.destroy();
-        const reason = (error as NodeJS.ErrnoException).code ?? String(error);
+        const reason = errorCode(error) ?? String(error);
         if (!isDown(remote))
           log.warn('deactivated endpoint', { address: joinHostPort(host, port), error: reason });
         remote.retryAt = waits.now() + retryDelayMs;

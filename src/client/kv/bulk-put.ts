@@ -1,6 +1,6 @@
 /** Writes many keys in transactions that fit the server's limits. Only each batch is atomic. */
 
-import { errors } from '../../base/errors.ts';
+import { errorMessage, errors } from '../../base/errors.ts';
 import { type Pair, type PairLease, shownKey } from '../../config/key-file.ts';
 import type { EtcdClient } from '../client.ts';
 import { ClientError } from '../errors.ts';
@@ -18,7 +18,7 @@ export class BulkPutError extends Error {
   readonly progress: string;
 
   constructor(progress: string, cause: unknown) {
-    super(`${cause instanceof Error ? cause.message : String(cause)}; ${progress}`, { cause });
+    super(`${errorMessage(cause)}; ${progress}`, { cause });
     this.progress = progress;
   }
 }
@@ -137,7 +137,7 @@ function takeBytes(pairs: readonly Pair[], bytesMax: number): readonly Pair[] {
 }
 
 function exceededLimit(error: unknown): 'ops' | 'bytes' | null {
-  const text = error instanceof Error ? error.message : '';
+  const text = Error.isError(error) ? error.message : '';
   if (text.includes(errors.tooManyOps.message)) return 'ops';
   const isTooLarge = text.includes(errors.requestTooLarge.message) || /larger than max/.test(text);
   return isTooLarge ? 'bytes' : null;

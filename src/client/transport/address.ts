@@ -1,6 +1,7 @@
 /** Parses endpoint URLs, and formats connection errors with the same text as grpc-go. */
 
 import type { Socket } from 'node:net';
+import { errnoText } from '../../go-forms/errno.ts';
 import { type HttpProxy, type ProxyEnv, proxyFor } from '../../platform/http-proxy.ts';
 import type { Peer } from '../errors.ts';
 import { usesTls } from '../options.ts';
@@ -80,18 +81,8 @@ export function dialErrorText({ dialPrefix }: Address, reason: string): string {
   const [, code = ''] = /^connect (E[A-Z]+)/.exec(reason) ?? [];
   // The server accepted the connection, but did not speak HTTP/2.
   if (code === '') return 'error reading server preface: EOF';
-  return `${DIALING}${dialPrefix}: connect: ${REASONS[code] ?? reason}`;
+  return `${DIALING}${dialPrefix}: connect: ${errnoText(code) ?? reason}`;
 }
 
 const DIALING = 'Error while dialing: ';
 export const HANDSHAKE = 'authentication handshake failed: ';
-
-const REASONS: Readonly<Record<string, string>> = {
-  ECONNREFUSED: 'connection refused',
-  ECONNRESET: 'connection reset by peer',
-  ETIMEDOUT: 'connection timed out',
-  EHOSTUNREACH: 'no route to host',
-  ENETUNREACH: 'network is unreachable',
-  ENOENT: 'no such file or directory',
-  EACCES: 'permission denied',
-};

@@ -4,6 +4,7 @@ import { randomBytes, timingSafeEqual } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { errorMessage } from '../../base/errors.ts';
 import { ValueError } from '../../base/value-error.ts';
 import { after, systemClock } from '../../platform/clock.ts';
 import type { ClusterOptions, EtcdCluster } from '../embed/cluster.ts';
@@ -128,7 +129,7 @@ async function readJson(request: IncomingMessage, bytesMax: number): Promise<unk
   try {
     return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks)));
   } catch (error) {
-    throw new ValueError(`the body is not JSON: ${(error as Error).message}`);
+    throw new ValueError(`the body is not JSON: ${errorMessage(error)}`);
   }
 }
 

@@ -1,6 +1,7 @@
 /** `etcd-node dev`: an in-memory member that serves the web UI and prints each change. */
 
 import { styleText } from 'node:util';
+import { errorMessage } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
 import { programName } from '../../base/program-name.ts';
 import { PACKAGE_NAME, PACKAGE_VERSION } from '../../base/version.ts';
@@ -124,7 +125,7 @@ async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<voi
   } catch (error) {
     if (stopping.aborted) return;
     // The watch can fail while the member runs, for example when authentication is enabled.
-    write(new Date(), 'yellow', `stopped printing changes: ${(error as Error).message}`);
+    write(new Date(), 'yellow', `stopped printing changes: ${errorMessage(error)}`);
   } finally {
     endSecond();
   }

@@ -3,6 +3,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
+import { errorCode } from '../../base/errors.ts';
 import { parsePortRange } from '../../config/port-range.ts';
 import { splitUrl } from '../../config/url.ts';
 import { ListenError } from '../../server/front/listener.ts';
@@ -110,7 +111,7 @@ async function isInUse(port: number, host: string): Promise<boolean> {
   try {
     await once(server.listen(port, host), 'listening');
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'EADDRINUSE';
+    return errorCode(error) === 'EADDRINUSE';
   }
   await once(server.close(), 'close');
   return false;

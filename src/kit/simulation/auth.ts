@@ -2,9 +2,9 @@
 
 import { SimpleTokens } from '../../auth/simple-tokens.ts';
 import type { Random } from '../../base/ports.ts';
-import type { AuthParts } from '../../member/storage.ts';
+import type { AuthProviders } from '../../member/auth-providers.ts';
 
-export function simulatedAuth(random: Random, ttlSeconds: number, nowMs: number): AuthParts {
+export function simulatedAuth(random: Random, ttlSeconds: number, nowMs: number): AuthProviders {
   const hashNow = (password: string): string => `hash of ${password}`;
   return {
     tokens: new SimpleTokens({ random, ttlSeconds, nowMs }),

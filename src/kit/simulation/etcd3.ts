@@ -47,8 +47,9 @@ const patchesByClass = new WeakMap<object, () => Stop>();
 export function simulateEtcd3(module: object): Stop {
   const library = module as Library;
   const prototype = poolPrototypeOf(library);
-  const patch = patchesByClass.get(prototype) ?? sharedPatches(() => patchPool(library, prototype));
-  patchesByClass.set(prototype, patch);
+  const patch = patchesByClass.getOrInsertComputed(prototype, () =>
+    sharedPatches(() => patchPool(library, prototype)),
+  );
   return patch();
 }
 

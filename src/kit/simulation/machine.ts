@@ -13,7 +13,7 @@ import { type AssembledMember, assembleMember } from '../../member/assembly.ts';
 import { DamageBoundary } from '../../member/damage-boundary.ts';
 import type { Observation } from '../../member/observation/observation.ts';
 import type { JoinerParts, Probe, SelfJoin } from '../../member/ports.ts';
-import type { MemberServices } from '../../member/services.ts';
+import type { MemberApi } from '../../member/services.ts';
 import { seededRandom } from '../../platform/random.ts';
 import type { Entry } from '../../raft/messages.ts';
 import type { Applied, View } from '../../replica/apply/state-machine.ts';
@@ -69,7 +69,7 @@ export interface Running {
   readonly proc: SimProcess;
   readonly replica: Replica;
   readonly started: Bootstrapped;
-  readonly served: MemberServices;
+  readonly api: MemberApi;
 }
 
 type BootstrapFlags = Pick<Settings, 'initialCluster' | 'initialClusterState'> &
@@ -294,35 +294,37 @@ export class Machine {
         name: this.name,
         initialAdvertisePeerUrls: [this.peerUrl],
       },
-      clock,
-      random: seededRandom(seed),
-      yieldToLoop: () => new Promise((resolve) => clock.defer(resolve)),
-      directory: this.disk.open(proc),
-      network: memberNetwork(this.#env, this, proc, boundary),
-      openAuth: () => simulatedAuth(tokens, config.authTokenTtl, clock.monotonic()),
-      ...(selfJoin && { openJoiner: (parts) => selfJoin.open(proc, parts) }),
-      // The size of the real heap must not influence a run.
-      heapBytes: Number.POSITIVE_INFINITY,
-      log: {
-        ...log,
-        warn: (message, fields) => {
-          monitor?.warned?.(this, `${message}: ${fields?.['advice'] ?? ''}`);
-          if (message.startsWith('rebuilt'))
-            trace.count(`backends rebuilt from ${fields?.['source']}`);
-          if (/[1-9]\d* rows from peers/.test(`${fields?.['evidence']}`))
-            trace.count('records from peers');
-          if (message === 'replaced damaged values') trace.count('values from peers');
+      ports: {
+        clock,
+        random: seededRandom(seed),
+        yieldToLoop: () => new Promise((resolve) => clock.defer(resolve)),
+        directory: this.disk.open(proc),
+        network: memberNetwork(this.#env, this, proc, boundary),
+        openAuth: () => simulatedAuth(tokens, config.authTokenTtl, clock.monotonic()),
+        ...(selfJoin && { openJoiner: (parts) => selfJoin.open(proc, parts) }),
+        // The size of the real heap must not influence a run.
+        heapBytes: Number.POSITIVE_INFINITY,
+        log: {
+          ...log,
+          warn: (message, fields) => {
+            monitor?.warned?.(this, `${message}: ${fields?.['advice'] ?? ''}`);
+            if (message.startsWith('rebuilt'))
+              trace.count(`backends rebuilt from ${fields?.['source']}`);
+            if (/[1-9]\d* rows from peers/.test(`${fields?.['evidence']}`))
+              trace.count('records from peers');
+            if (message === 'replaced damaged values') trace.count('values from peers');
+          },
+          error: (message, fields) => {
+            if (!proc.hasExited) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);
+          },
         },
-        error: (message, fields) => {
-          if (!proc.hasExited) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);
-        },
+        boundary,
+        observation,
+        probe: this.#probe(proc),
+        toleratesStalls: this.#env.toleratesStalls,
+        failsOverFast: this.#env.failsOverFast,
       },
-      boundary,
-      observation,
-      probe: this.#probe(proc),
       bootstrapsTogether: this.#env.bootstrapsTogether,
-      toleratesStalls: this.#env.toleratesStalls,
-      failsOverFast: this.#env.failsOverFast,
       stopping: new AbortController(),
       onRunning: (member) => {
         if (!proc.hasExited) this.#member = member;

@@ -135,12 +135,7 @@ export class Network {
   /** Returns the one-way link between two network addresses, creating it if needed. */
   link(from: number, to: number): Link {
     const name = from * ADDRESSES_MAX + to;
-    let link = this.#links.get(name);
-    if (link === undefined) {
-      link = new Link(this.timeline);
-      this.#links.set(name, link);
-    }
-    return link;
+    return this.#links.getOrInsertComputed(name, () => new Link(this.timeline));
   }
 
   /** Applies the fault `how` for `ms` to both directions of the link between two addresses. */

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { json } from 'node:stream/consumers';
+import { errorMessage } from '../../base/errors.ts';
 
 /** Fetches `url` and parses the response as JSON. Throws unless the status is 200. */
 export async function getJson<Body>(
@@ -26,7 +27,7 @@ export async function getJson<Body>(
     if (response.statusCode !== 200) throw new Error(`status ${response.statusCode}`);
     return (await json(response)) as Body;
   } catch (error) {
-    throw new Error(`GET ${url}: ${(error as Error).message.trim()}`);
+    throw new Error(`GET ${url}: ${errorMessage(error).trim()}`);
   } finally {
     clearTimeout(timer);
     request.destroy();

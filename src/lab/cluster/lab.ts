@@ -1,6 +1,7 @@
 /** The types of a running Patroni lab, and helpers that wait for conditions in it. */
 
 import { setTimeout } from 'node:timers/promises';
+import { errorMessage } from '../../base/errors.ts';
 import type { Fault } from '../../base/fault.ts';
 import { CommandError, Exit } from '../../cli/commands/command.ts';
 import type { Processes } from '../../platform/processes.ts';
@@ -124,7 +125,7 @@ export function poll(
       try {
         reason = await obstacle();
       } catch (error) {
-        reason = (error as Error).message;
+        reason = errorMessage(error);
       }
       lab.end.signal.throwIfAborted();
       if (reason === null || performance.now() >= deadline) return reason;

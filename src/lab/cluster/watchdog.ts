@@ -7,6 +7,7 @@ import { execFile } from 'node:child_process';
 import { chownSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { errorCode } from '../../base/errors.ts';
 import { configOf, type Directory, labError } from '../config/directory.ts';
 import { watchdogModeOf } from '../config/features.ts';
 import type { User } from './user.ts';
@@ -88,7 +89,7 @@ export class Watchdogs {
     try {
       length = readSync(device.file, this.#buffer);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error;
+      if (errorCode(error) !== 'EAGAIN') throw error;
     }
     const text = this.#buffer.toString('latin1', 0, length);
     for (const [message, timeout] of text.matchAll(/Ctimeout=(\d+)\n|./g)) {

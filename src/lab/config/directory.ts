@@ -2,6 +2,7 @@
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { errorCode, errorMessage } from '../../base/errors.ts';
 import { CommandError, Exit } from '../../cli/commands/command.ts';
 import { yaml } from '../../config/yaml.ts';
 import type { Login } from '../observe/sql.ts';
@@ -109,7 +110,7 @@ function read<Config>(lab: Directory, name: string, required: readonly string[])
     return config as Config;
   } catch (error) {
     if (error instanceof CommandError) throw error;
-    throw labError(`cannot read ${name}.yml: ${(error as Error).message}`);
+    throw labError(`cannot read ${name}.yml: ${errorMessage(error)}`);
   }
 }
 
@@ -181,7 +182,7 @@ export function appliedConfigOf(lab: Directory, ...nodes: readonly string[]): Ap
       return JSON.parse(readFileSync(file, 'utf8'));
     } catch (error) {
       // The file is missing or empty while pg_basebackup or pg_rewind copies it.
-      const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT';
+      const isMissing = errorCode(error) === 'ENOENT';
       if (!isMissing && !(error instanceof SyntaxError)) throw error;
     }
   }

@@ -4,6 +4,7 @@
  */
 
 import { join } from 'node:path';
+import { errorMessage } from '../../base/errors.ts';
 import { ValueError } from '../../base/value-error.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
 import { oddSpaceIn, yaml } from '../../config/yaml.ts';
@@ -278,7 +279,7 @@ function decodedFile(path: string): string {
     return readTextFile(path, MIB).text;
   } catch (error) {
     if (error instanceof ValueError) throw labError(error.message);
-    throw labError(`cannot read ${path}: ${(error as Error).message}`);
+    throw labError(`cannot read ${path}: ${errorMessage(error)}`);
   }
 }
 
@@ -296,7 +297,7 @@ export function linesOn(changes: readonly ConfigChange[], verbs: Settings = {}):
   const groups = new Map<string, string[]>();
   for (const { path, kind, reason } of changes) {
     const head = `${verbs[kind] ?? kind.charAt(0).toUpperCase() + kind.slice(1)} (${reason})`;
-    groups.set(head, [...(groups.get(head) ?? []), path]);
+    groups.getOrInsert(head, []).push(path);
   }
   return [...groups].map(([head, paths]) => `${head}: ${paths.join(', ')}`);
 }

@@ -1,5 +1,6 @@
 /** Clients that write as applications do, in addition to the probes' persistent connections. */
 
+import { errorMessage } from '../../base/errors.ts';
 import { LibpqClient } from './libpq.ts';
 import type { Probes } from './probes.ts';
 import type { ClientKind, Write } from './record.ts';
@@ -119,7 +120,7 @@ export class Clients {
         write.outcome = 'acknowledged';
       } catch (error) {
         if (!isSent || isRejection(error)) write.outcome = 'failed';
-        write.error = (error as Error).message;
+        write.error = errorMessage(error);
       }
       clearTimeout(timer);
       write.endMs = this.#timeline.now();

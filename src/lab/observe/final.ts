@@ -1,5 +1,6 @@
 /** Waits for a lab to recover, and reads what its final primary and the replicas hold. */
 
+import { errorMessage } from '../../base/errors.ts';
 import { type Lab, type Print, poll, quiet, sleep } from '../cluster/lab.ts';
 import { describeNode, timingOf, whyNotLeader } from '../cluster/nodes.ts';
 import { type Faults, WATCHDOG_RESET } from '../faults/faults.ts';
@@ -107,7 +108,7 @@ async function contentOf({ probes }: Lab, node: string): Promise<Content | Unkno
     const clientIds = await probes.idsOn(node, 'client_writes');
     return { node, timeline: row?.timeline ?? null, ids, clientIds };
   } catch (error) {
-    return { unknown: `cannot read the rows of ${node}: ${(error as Error).message}` };
+    return { unknown: `cannot read the rows of ${node}: ${errorMessage(error)}` };
   }
 }
 

@@ -4,6 +4,7 @@
  * the lab's other clients, it never finds a new primary while an old one remains read-write.
  */
 
+import { errorMessage } from '../../base/errors.ts';
 import type { Probes } from './probes.ts';
 import type { LabRecord, Write } from './record.ts';
 import { Connection, isRejection, type Login } from './sql.ts';
@@ -56,7 +57,7 @@ export class LibpqClient {
       write.outcome = 'acknowledged';
     } catch (error) {
       if (isRejection(error)) write.outcome = 'failed';
-      write.error = (error as Error).message;
+      write.error = errorMessage(error);
       this.#connections.get(write.node)?.close();
       this.#node = undefined;
     }

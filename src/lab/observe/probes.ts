@@ -2,6 +2,7 @@
 
 import { randomInt } from 'node:crypto';
 import { must } from '../../base/assert.ts';
+import { errorMessage } from '../../base/errors.ts';
 import type { BlindSpan, Role, Write } from './record.ts';
 import { Connection, isOfServer, isRejection, type Login, queryOnce } from './sql.ts';
 import type { Timeline } from './timeline.ts';
@@ -220,7 +221,7 @@ export class Probes {
       probe.received = { lsn: received, nextId: this.#nextId };
       this.#setRole(probe, standby ? (streaming ? 'replica' : 'detached') : 'primary');
     } catch (error) {
-      this.#setRole(probe, isOfServer(error) ? 'down' : 'unknown', (error as Error).message);
+      this.#setRole(probe, isOfServer(error) ? 'down' : 'unknown', errorMessage(error));
     }
     probe.askedMs = null;
   }
@@ -255,7 +256,7 @@ export class Probes {
     } catch (error) {
       if (!this.#isRecording) return;
       if (!isSent || isRejection(error)) write.outcome = 'failed';
-      write.error = (error as Error).message;
+      write.error = errorMessage(error);
       probe.writeProblem = isOfServer(error) ? null : write.error;
     }
     write.endMs = this.#timeline.now();

@@ -2,6 +2,7 @@
 
 import { Socket } from 'node:net';
 import { Client, DatabaseError } from 'pg';
+import { errorCode, errorMessage } from '../../base/errors.ts';
 
 export interface Login {
   readonly host: string;
@@ -87,7 +88,7 @@ export async function queryOnce<Row>(login: Login, text: string): Promise<Row[]>
   }
 }
 
-const codeOf = (error: unknown): string => String((error as { code?: unknown }).code ?? '');
+const codeOf = (error: unknown): string => errorCode(error) ?? '';
 
 /**
  * Whether any client would have got this error: the server is down, read-only or out of space. A
@@ -97,7 +98,7 @@ export function isOfServer(error: unknown): boolean {
   const code = codeOf(error);
   if (error instanceof DatabaseError) return /^(25006|53[12]00|57P0[1-3]|58|XX)/.test(code);
   if (['ECONNREFUSED', 'ECONNRESET', 'EPIPE'].includes(code)) return true;
-  return /^Connection terminated|not queryable/.test((error as Error).message);
+  return /^Connection terminated|not queryable/.test(errorMessage(error));
 }
 
 /** Whether a statement that was sent is certain not to have been committed. */

@@ -5,6 +5,7 @@ import { existsSync, lstatSync, rmSync } from 'node:fs';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { errorMessage } from '../../base/errors.ts';
 import type { Call } from '../../cli/commands/command.ts';
 import type { Lab, Print } from '../cluster/lab.ts';
 import { folderOf } from '../cluster/setup.ts';
@@ -26,7 +27,7 @@ export async function prompt(lab: Lab, perform: Perform, print: Print): Promise<
       if (line.trim() !== '') await perform(line, print);
     } catch (error) {
       if (signal.aborted) break;
-      if (!(error instanceof Error)) throw error;
+      if (!Error.isError(error)) throw error;
       print(`${error.message}\n`);
     }
     if (signal.aborted) break;
@@ -92,7 +93,7 @@ export function serve(lab: Lab, perform: Perform, socket: Socket): void {
     try {
       await perform(line, (text) => tell({ text }));
     } catch (error) {
-      problem = error instanceof Error ? error.message : String(error);
+      problem = errorMessage(error);
     }
     if (!lab.end.signal.aborted) tell({ problem });
   });

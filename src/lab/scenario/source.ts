@@ -1,5 +1,6 @@
 /** Reads the values of a YAML file so that every error names a line. */
 
+import { errorMessage } from '../../base/errors.ts';
 import { errorAt, lineAt, type TextFile } from '../../config/text-file.ts';
 import { parseYaml, yaml } from '../../config/yaml.ts';
 import type { Settings } from '../config/options.ts';
@@ -38,7 +39,7 @@ export class Source {
     try {
       return convert(path.reduce((value, key) => (value as Settings | null)?.[key], this.#root));
     } catch (error) {
-      throw errorAt(this.file, this.#offsetOf(path), (error as Error).message);
+      throw errorAt(this.file, this.#offsetOf(path), errorMessage(error));
     }
   }
 

@@ -60,7 +60,7 @@ export function withDirectory(
     } catch (error) {
       const [head, ...paths] = errorMessage(error).split(`${dir}/`);
       const moved = paths.map((rest) => (/^\w+\.log/.test(rest) ? logPrefix : `${dir}/`) + rest);
-      if (moved.length > 0 && error instanceof Error) error.message = [head, ...moved].join('');
+      if (moved.length > 0 && Error.isError(error)) error.message = [head, ...moved].join('');
       throw error;
     } finally {
       await keepLogs(dir, logPrefix);

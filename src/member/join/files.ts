@@ -10,6 +10,7 @@
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
 import { crc32c } from '../../base/crc32c.ts';
+import { errorCode } from '../../base/errors.ts';
 import type { Disk } from '../../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../../base/types.ts';
 import { decodeWalMetadata, type WalMetadata } from '../../codec/walpb.ts';
@@ -201,7 +202,7 @@ export class JoinFiles {
       if (names.length > 0) await moveAll(to);
       return [];
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EXDEV') throw error;
+      if (errorCode(error) !== 'EXDEV') throw error;
       await this.#disk.makeDir(`${from}/${aside}`);
       await this.#disk.syncDir(from);
       await moveAll(`${from}/${aside}`);

@@ -7,6 +7,7 @@ import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
 import { isIP } from 'node:net';
 import { networkInterfaces } from 'node:os';
+import { errorCode } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { EMPTY_BYTES } from '../../base/types.ts';
 import { localAddress } from '../../config/start.ts';
@@ -70,7 +71,7 @@ export function joinPeerPort(
         // does not show that a member is running at the URL.
         return status === 502 || status === 504 ? 'unknown' : 'other';
       } catch (error) {
-        const { code } = error as NodeJS.ErrnoException;
+        const code = errorCode(error);
         if (code !== 'ECONNREFUSED' && code !== 'ENOENT') return 'unknown';
         return (await namesThisMachine(url)) ? 'nobody here' : 'nobody';
       }

@@ -8,6 +8,8 @@
  * was compared with.
  */
 
+import { closing } from '../../base/closing.ts';
+import { rethrowFirst } from '../../base/errors.ts';
 import type { Disk, RuntimePorts } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import { effective } from '../../config/start.ts';
@@ -63,13 +65,9 @@ export class Staging {
 
   async buildMerged(merge: Merge): Promise<Proof | null> {
     const proof = await this.build('the intact rows of the backend', async () => {
-      const engine = await this.options.backends.open(this.path);
-      try {
-        const loaded = await engine.beginReplacement(merge.rows(this.path));
-        await loaded.commit(() => {});
-      } finally {
-        await engine.close();
-      }
+      await using engine = closing(await this.options.backends.open(this.path));
+      const loaded = await engine.beginReplacement(merge.rows(this.path));
+      await loaded.commit(() => {});
       return [
         `the digests and checksums of the damaged backend (${merge.fetchedCount} rows from peers)`,
       ];
@@ -81,7 +79,7 @@ export class Staging {
 
   async nullOnMismatch<T>(source: string, make: () => Promise<T>): Promise<T | null> {
     try {
-      return await make();
+      return await make().catch(rethrowFirst);
     } catch (error) {
       if (!(error instanceof Mismatch)) throw error;
       this.mismatch = `the state rebuilt from ${source} is wrong: ${error.message}`;
@@ -100,15 +98,11 @@ export class Staging {
     // Replaying an `Authenticate` entry registers its token again. Use a token provider of its own
     // for the replay, so that expired tokens do not become valid on the member.
     const auth = this.options.openAuth();
-    const engine = await this.options.backends.open(this.path);
-    try {
-      const parts = { ...this.options, engine, auth, v2: v2Backend, space: () => true };
-      const rows = await RowTable.open(engine, { keepsSums: true });
-      return await use({ ...parts, state: await openState(parts, rows) });
-    } finally {
-      await auth.passwords.close();
-      await engine.close();
-    }
+    await using engine = closing(await this.options.backends.open(this.path));
+    await using _passwords = closing(auth.passwords);
+    const parts = { ...this.options, engine, auth, v2: v2Backend, space: () => true };
+    const rows = await RowTable.open(engine, { keepsSums: true });
+    return await use({ ...parts, state: await openState(parts, rows) });
   }
 }
 

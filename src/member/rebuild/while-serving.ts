@@ -27,7 +27,7 @@ export interface WhileServingOptions {
   readonly stopping: AbortController;
 }
 
-interface DamagedRun {
+interface DamagedIncarnation {
   readonly replica: Pick<ReplicaPeers & ReplicaStorage, 'stopping' | 'view' | 'peers' | 'wal'>;
   readonly damage: Error;
   /**
@@ -59,7 +59,7 @@ const REMINDER_MS = 60_000;
  */
 export async function repairWhileServing(
   { config, clock, disk, log, metrics, stopping }: WhileServingOptions,
-  { replica, damage, onlineRepair, rebuildError }: DamagedRun,
+  { replica, damage, onlineRepair, rebuildError }: DamagedIncarnation,
 ): Promise<boolean> {
   const signal = AbortSignal.any([stopping.signal, replica.stopping]);
   const hasPeer = (): boolean =>

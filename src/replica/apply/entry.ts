@@ -7,7 +7,7 @@
 
 import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { must } from '../../base/assert.ts';
-import type { EtcdError } from '../../base/errors.ts';
+import { type EtcdError, errorMessage } from '../../base/errors.ts';
 import {
   EMPTY_BYTES,
   hexId,
@@ -187,7 +187,7 @@ export function entryProblem({ type, data }: Entry): string | null {
   } catch (error) {
     // The state machine uses the same decoders as this check, so it would throw this error too if
     // it applied the entry.
-    return `an entry cannot be read: ${error instanceof Error ? error.message : error}`;
+    return `an entry cannot be read: ${errorMessage(error)}`;
   }
 }
 

@@ -11,6 +11,7 @@
  */
 
 import { clusterVersionRow, metaRows } from '../../base/buckets.ts';
+import { closing } from '../../base/closing.ts';
 import type { Disk, RuntimePorts, StagedRows } from '../../base/ports.ts';
 import { finish } from '../../base/steps.ts';
 import { EMPTY_BYTES, type Index } from '../../base/types.ts';
@@ -94,12 +95,8 @@ async function readSnapshot(disk: Disk, config: Settings, metadata: SnapshotMeta
   if (metadata.index === 0) return { metadata, data: EMPTY_BYTES };
   const { snapDir } = effective(config);
   if (!(await disk.list(snapDir)).includes(snapFile(metadata))) return null;
-  const file = await disk.open(`${snapDir}/${snapFile(metadata)}`, 'read');
-  try {
-    return decodeSnapFile(await file.read(0, await file.size()));
-  } finally {
-    await file.close();
-  }
+  await using file = closing(await disk.open(`${snapDir}/${snapFile(metadata)}`, 'read'));
+  return decodeSnapFile(await file.read(0, await file.size()));
 }
 
 /**

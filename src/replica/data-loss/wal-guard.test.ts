@@ -3,7 +3,7 @@ import { Gate } from '../../../test/support/gate.ts';
 import { LoneReplica, SilentPeers } from '../../../test/support/lone-replica.ts';
 import { must } from '../../base/assert.ts';
 import { EMPTY_BYTES, hexId } from '../../base/types.ts';
-import { openStorage } from '../../member/storage.ts';
+import { openReplicatedStore } from '../../member/replicated-store.ts';
 import type { Message } from '../../raft/messages.ts';
 import { bootstrapMembers } from '../bootstrap/new-cluster.ts';
 import { hasMarker } from './markers.ts';
@@ -41,7 +41,9 @@ it('an empty member reports which peer it is waiting on for the member list', as
   await lone.close();
   const dataDir = { disk: lone.disk, engine: lone.engine.restart() };
   const membersAt = () => Promise.reject(new Error('unreachable'));
-  const { replica } = await lone.whileRunning(openStorage({ ...lone.options, dataDir, membersAt }));
+  const { replica } = await lone.whileRunning(
+    openReplicatedStore({ ...lone.options, dataDir, membersAt }),
+  );
   replica.start();
   await lone.clock.settle();
   expect(replica.awaited).toBeNull();

@@ -5,7 +5,7 @@ import { runInNewContext } from 'node:vm';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { startCluster } from '../../../test/support/kit.ts';
 import { must } from '../../base/assert.ts';
-import { MemoryDataDir } from '../../member/storage.ts';
+import { MemoryDataDir } from '../../member/memory-data-dir.ts';
 import { IndexBuilder } from '../../mvcc/build-index.ts';
 import { Replica } from '../replica.ts';
 

@@ -9,6 +9,8 @@
 
 import { assert } from '../../base/assert.ts';
 import { metaRows } from '../../base/buckets.ts';
+import { closing } from '../../base/closing.ts';
+import { errorMessage } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import {
   type Disk,
@@ -306,7 +308,7 @@ export async function loadPeerSnapshot(
     await replacement?.discard();
     await removeReceived(options);
     if (signal.aborted) throw signal.reason;
-    const reason = cause instanceof Error ? cause.message : String(cause);
+    const reason = errorMessage(cause);
     throw new Error(`the snapshot at index ${metadata.index} cannot be used: ${reason}`, { cause });
   }
 }
@@ -326,21 +328,17 @@ export async function removeReceived(options: ReceiveOptions): Promise<void> {
  * grows, so that WAL syncs do not have to wait behind one large fsync.
  */
 async function store(disk: Disk, path: string, body: AsyncIterable<Uint8Array>): Promise<void> {
-  const file = await disk.open(path, 'create');
-  try {
-    let bytes = 0;
-    let synced = 0;
-    for await (const chunk of body) {
-      file.write(bytes, chunk);
-      bytes += chunk.length;
-      if (bytes - synced < limits.snapshotUnsyncedBytesMax) continue;
-      await file.sync();
-      synced = bytes;
-    }
+  await using file = closing(await disk.open(path, 'create'));
+  let bytes = 0;
+  let synced = 0;
+  for await (const chunk of body) {
+    file.write(bytes, chunk);
+    bytes += chunk.length;
+    if (bytes - synced < limits.snapshotUnsyncedBytesMax) continue;
     await file.sync();
-  } finally {
-    await file.close();
+    synced = bytes;
   }
+  await file.sync();
 }
 
 async function* untilAborted(
@@ -364,12 +362,8 @@ async function loadFile(
   path: string,
   load: Omit<RowLoad, 'items'>,
 ): Promise<Replacement> {
-  const file = await disk.open(path, 'read');
-  try {
-    return await replaceRows(engine, { ...load, items: (await openBboltFile(file)).all() });
-  } finally {
-    await file.close();
-  }
+  await using file = closing(await disk.open(path, 'read'));
+  return await replaceRows(engine, { ...load, items: (await openBboltFile(file)).all() });
 }
 
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {

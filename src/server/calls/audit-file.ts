@@ -6,6 +6,7 @@
  * event with the number of lines precedes the next line that can be written.
  */
 
+import { errorCode } from '../../base/errors.ts';
 import { monotonicMs } from '../../base/host.ts';
 import { limits } from '../../base/limits.ts';
 import type { Log } from '../../log/log.ts';
@@ -80,7 +81,7 @@ function hadTornLine(path: string, log: Log): boolean {
   } catch (error) {
     // The check for a torn last line fails on an append-only or write-only file, which can still
     // serve as the log.
-    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') {
+    if (errorCode(error) !== 'ENOENT') {
       log.warn('cannot check the last line of the audit log', { error: String(error) });
     }
     return false;

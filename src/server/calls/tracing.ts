@@ -8,7 +8,7 @@
 
 import type { Boundary } from '../../base/boundary.ts';
 import { bytesFromU64 } from '../../base/bytes.ts';
-import { Code, codeOf } from '../../base/errors.ts';
+import { Code, codeOf, errorMessage } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { Message } from '../../base/message.ts';
 import { EMPTY_KEY, type Key } from '../../base/types.ts';
@@ -150,7 +150,7 @@ export class Tracer {
     } catch (error) {
       // Warn only once per outage, so that an unreachable collector does not flood the log.
       if (!this.#hasFailed) {
-        const text = error instanceof Error ? error.message : String(error);
+        const text = errorMessage(error);
         this.#log.warn('failed to export traces', { error: text, spans: batch.length });
       }
       this.#hasFailed = true;
@@ -310,7 +310,7 @@ function tracedUnary(
 }
 
 function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : '';
+  return Error.isError(error) ? error.message : '';
 }
 
 function tracedStream(

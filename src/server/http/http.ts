@@ -98,9 +98,8 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   if (scope === 'client') {
     server.on('upgrade', (request, socket, head) => {
       const open = (): void => {
-        const path = webSocketPath(deps, request);
-        if (path === null) replay(server, request, socket, head);
-        else openWebSocket(deps, path, request, socket, head);
+        const path = must(webSocketPath(deps, request), 'only a WebSocket is upgraded');
+        openWebSocket(deps, path, request, socket, head);
       };
       deps.boundary.call('http', open, () => socket.destroy());
     });
@@ -205,25 +204,6 @@ function openWebSocket(
       },
     };
   });
-}
-
-/**
- * Declines an upgrade on Node versions without `shouldUpgradeCallback`, such as 20. Node has
- * already detached the socket, so the request is fed back in without its upgrade headers.
- */
-function replay(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-  const lines = [`${request.method} ${request.url} HTTP/${request.httpVersion}`];
-  const { rawHeaders } = request;
-  for (let i = 0; i < rawHeaders.length; i += 2) {
-    const name = rawHeaders[i] ?? '';
-    if (!/^(upgrade|connection|http2-settings)$/i.test(name)) {
-      lines.push(`${name}: ${rawHeaders[i + 1]}`);
-    }
-  }
-  socket.pause();
-  socket.unshift(Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`, 'latin1'), head]));
-  server.emit('connection', socket);
-  socket.resume();
 }
 
 const HOST_REFUSED =

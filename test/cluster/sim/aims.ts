@@ -69,7 +69,7 @@ function keepReplacingVoters(stage: Stage): void {
     if (members.some(({ name }) => name === '')) return;
     if (learners.length < learnersWanted && spare !== undefined) {
       const request = { peerUrls: [spare.peerUrl], isLearner: true };
-      operator.run(leader, () => leader.served.services.cluster.memberAdd(request));
+      operator.run(leader, () => leader.api.services.cluster.memberAdd(request));
     } else if (learners.length > 0) {
       learnersWanted = 1 + random.below(3);
       replaceVoters(stage, leader, random.below(4) === 0 ? spare : undefined);
@@ -90,7 +90,7 @@ function replaceVoters({ cluster, operator, random }: Stage, leader: Running, sp
   ];
   const hasRunningQuorum = spare === undefined || kept + learners.length > 1;
   operator.run(leader, async () => {
-    await leader.served.changeMembers(steps);
+    await leader.api.changeMembers(steps);
     if (leader.proc.hasExited) return;
     cluster.trace.count('joint changes made');
     if (kept === 0) cluster.trace.count('joint changes that replace all voters');
@@ -184,7 +184,7 @@ const LONG_ENTRIES: Aim = {
     let isAdding = true;
     const changeLearners = (leader: Running): void => {
       const { members } = leader.replica.view();
-      const { cluster: service } = leader.served.services;
+      const { cluster: service } = leader.api.services;
       const { learners } = leader.replica.confState;
       const [[id], [spare]] = [learners, operator.spares(members.list())];
       if (learners.length !== 1) isAdding = learners.length === 0;
@@ -442,7 +442,7 @@ const EXPIRING_LEASES: Aim = {
     const renew = (at: Running, id: LeaseId): void =>
       operator.run(at, async () => {
         const began = timeline.nowMs;
-        const { ttl } = await at.served.services.lease.renew({ id });
+        const { ttl } = await at.api.services.lease.renew({ id });
         if (ttl > 0 && !at.proc.hasExited) judge.promised(id, ttl, began);
       });
     let leases = 0n;
@@ -482,7 +482,7 @@ const EXPIRING_LEASES: Aim = {
       const ttl = fault === undefined ? 6 : 2;
       busyUntilMs = timeline.nowMs + (fault === atExpiry[0] ? 4000 : 9000);
       operator.run(leader, async () => {
-        await leader.served.services.lease.leaseGrant({ id, ttl });
+        await leader.api.services.lease.leaseGrant({ id, ttl });
         if (fault !== undefined) return later(cluster, ttl * 1000, fault);
         const { lessor } = leader.replica.view();
         // The renewal arrives between the proposal of a late checkpoint and its commit.
@@ -563,7 +563,7 @@ function meddle(stage: Stage): void {
   repeat(stage, 3000, (leader) => {
     const at = cluster.anyRunning(random) ?? leader;
     const { id, peerUrls } = oneOf(random, leader.replica.view().members.list());
-    const { cluster: service } = at.served.services;
+    const { cluster: service } = at.api.services;
     const requests = [
       () => service.memberUpdate({ id, peerUrls: [...peerUrls] }),
       () => service.memberUpdate({ id: 1n as MemberId, peerUrls: [...peerUrls] }),

@@ -21,8 +21,8 @@ import { childrenOf } from '../../../src/v2/store/tree.ts';
 export const ROOT_CALLER: Caller = { ...LOCAL_CALLER, commonName: ROOT };
 
 /** Makes one random change as root, which may be rejected. The first calls create that user. */
-export async function changeAuth({ replica, served }: Running, random: Random): Promise<unknown> {
-  const { auth } = served.services;
+export async function changeAuth({ replica, api }: Running, random: Random): Promise<unknown> {
+  const { auth } = api.services;
   const as = ROOT_CALLER;
   const secret = { password: `p${random.below(100)}`, hashedPassword: '' };
   const root = replica.view().auth.user(ROOT);

@@ -10,7 +10,7 @@ import type { Running } from '../../../src/kit/simulation/machine.ts';
 import { type Caller, keepingWrites, LOCAL_CALLER } from '../../../src/server/calls/access.ts';
 import { outcomeOf, runningOn, started, written } from './three-members.ts';
 
-type Call = (at: Running['served']['services'], caller: Caller, running: Running) => unknown;
+type Call = (at: Running['api']['services'], caller: Caller, running: Running) => unknown;
 
 const LEASE = 7n as LeaseId;
 const put: Call = ({ kv }, caller) => kv.put(putRequest('k', 'old', {}), caller);

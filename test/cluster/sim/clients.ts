@@ -157,7 +157,7 @@ export class Client {
       const called =
         request.kind === 'get'
           ? this.#get(running, rangeRequest(targetOf(request), { serializable }), caller)
-          : write(running.served.services.kv, request, caller);
+          : write(running.api.services.kv, request, caller);
       called.then(
         (response) => {
           const { revision } = must(response.header, 'a response has a header');

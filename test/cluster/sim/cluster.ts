@@ -82,7 +82,7 @@ export class Cluster extends SimulatedCluster {
     return new Promise((resolve, reject) => {
       running.proc.onExit(() => reject(new Error('the member is gone')));
       running.proc.run(() => {
-        running.served.services.lease
+        running.api.services.lease
           .renew({ id }, ROOT_CALLER)
           .then(({ ttl }) => resolve(ttl), reject);
       });

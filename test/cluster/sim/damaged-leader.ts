@@ -83,12 +83,12 @@ export async function damageLeader(
     return isChosen;
   };
   if (sometimes('compacted')) {
-    const { proc, served, replica } = must(leader.running, 'the leader runs');
+    const { proc, api, replica } = must(leader.running, 'the leader runs');
     const request = { revision: replica.view().store.revision, physical: true };
     let isDone = false;
     proc.run(
       () =>
-        void Promise.allSettled([served.services.kv.compact(request, LOCAL_CALLER)]).then(() => {
+        void Promise.allSettled([api.services.kv.compact(request, LOCAL_CALLER)]).then(() => {
           isDone = true;
         }),
     );

@@ -59,10 +59,10 @@ function openStream(
   at: Machine,
   onResponse: (response: LeaseKeepAliveResponse) => void = () => {},
 ) {
-  const { proc, served } = runningOn(at);
+  const { proc, api } = runningOn(at);
   const responses: LeaseKeepAliveResponse[] = [];
   const endings: unknown[] = [];
-  const input = served.services.lease.leaseKeepAlive(LOCAL_CALLER, {
+  const input = api.services.lease.leaseKeepAlive(LOCAL_CALLER, {
     send(response) {
       responses.push(response);
       onResponse(response);
@@ -234,10 +234,10 @@ describe('a follower with many clients', () => {
     const [follower] = three.followers;
     const most = mostAtOnce(three, 'leaseTimeToLive');
     openStream(follower).ask(others);
-    const { proc, served } = runningOn(follower);
+    const { proc, api } = runningOn(follower);
     proc.run(() => {
       for (const id of others.slice(0, 500))
-        void served.services.lease.leaseTimeToLive({ id, keys: false });
+        void api.services.lease.leaseTimeToLive({ id, keys: false });
     });
     await three.cluster.until(10);
     const { ask, responses } = openStream(follower);

@@ -56,7 +56,7 @@ async function farApart(seed: number, settings: Partial<Settings> = {}) {
 type Site = Awaited<ReturnType<typeof farApart>>;
 
 function methodAt(at: Machine, { path }: { path: string }) {
-  const method = runningOn(at).served.methods.find((one) => one.path === `/${path}`);
+  const method = runningOn(at).api.methods.find((one) => one.path === `/${path}`);
   return must(method, 'the method exists');
 }
 
@@ -206,9 +206,9 @@ describe.each([
       const site = await farApart(1, settings);
       const { cluster, roundTrips, bytesTo } = site;
       const [member, bringBack] = await way(site);
-      const { proc, served, replica } = runningOn(must(cluster.leader, 'there is a leader'));
+      const { proc, api, replica } = runningOn(must(cluster.leader, 'there is a leader'));
       if (readsPerSecond > 0)
-        proc.clock.every(1000 / readsPerSecond, () => void get()(served.services));
+        proc.clock.every(1000 / readsPerSecond, () => void get()(api.services));
       const { revision } = replica.view().store;
       const hasCaughtUp = () => member.running?.replica.view().store.revision === revision;
       const before = bytesTo(member);

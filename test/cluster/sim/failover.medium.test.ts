@@ -26,7 +26,7 @@ async function failover(seed: number, fault: Fault, checksTerms: boolean) {
   const { timeline, network } = cluster;
   network.checksProposalTerms = () => checksTerms;
   const followers = cluster.running.filter(({ replica }) => !replica.isLeader);
-  void runningOn(leader).served.services.lease.leaseGrant({ id: LEASE, ttl: 60 });
+  void runningOn(leader).api.services.lease.leaseGrant({ id: LEASE, ttl: 60 });
   await cluster.until(100);
 
   const calls: { kind: string; value: string; endMs: number; error: Error | null }[] = [];
@@ -45,7 +45,7 @@ async function failover(seed: number, fault: Fault, checksTerms: boolean) {
   leader.bootstrapFlags = null;
   timeline.after(3, () => FAULTS[fault](leader));
   for (let step = 0; electedMs === 0 && step < 200; step++) {
-    for (const { kv, lease } of followers.map(({ served }) => served.services)) {
+    for (const { kv, lease } of followers.map(({ api }) => api.services)) {
       const value = `${calls.length}`;
       track('put', kv.put(putRequest('k', value, {}), LOCAL_CALLER), value);
       track('read', kv.range(rangeRequest('k', {}), LOCAL_CALLER));
@@ -87,7 +87,7 @@ it('a follower does not propose a pending write again if a received snapshot alr
     Machine,
   ];
   const put = (at: Machine, value: string) =>
-    runningOn(at).served.services.kv.put(putRequest('k', value, {}), LOCAL_CALLER);
+    runningOn(at).api.services.kv.put(putRequest('k', value, {}), LOCAL_CALLER);
   for (const from of [leader, other])
     cluster.network.link(from.number, follower.number).isCut = true;
   const outcome = put(follower, 'once').catch((error) => error);

@@ -50,8 +50,8 @@ describe('a dead leader', () => {
         const before = termAt(leader);
         let isKilled = false;
         let writing = followers.length;
-        for (const { proc, served } of followers.map(runningOn)) {
-          const write = async () => served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
+        for (const { proc, api } of followers.map(runningOn)) {
+          const write = async () => api.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
           const keepWriting = async (): Promise<void> => {
             while (!isKilled) await write();
             await write();
@@ -186,10 +186,10 @@ it.each([
         for (const b of members) cluster.network.link(a.number, b.number).delayMs = ms;
       await cluster.until(3000);
     }
-    const { served, replica } = runningOn(leader);
+    const { api, replica } = runningOn(leader);
     const ttls: number[] = [];
     const output = { bufferedBytes: 0, send: ({ ttl }: { ttl: number }) => ttls.push(ttl) };
-    const stream = served.services.lease.leaseKeepAlive(LOCAL_CALLER, output as never);
+    const stream = api.services.lease.leaseKeepAlive(LOCAL_CALLER, output as never);
     for (let i = 0; i < 20; i++) stream.message({ id: ID });
     await cluster.until(msMax);
     expect(ttls).toEqual(Array(20).fill(10));

@@ -44,7 +44,7 @@ export class LeaseHolder {
     const ttl = 2 + this.#random.below(4);
     const began = timeline.nowMs;
     running.proc.run(() => {
-      running.served.services.lease.leaseGrant({ id, ttl }, ROOT_CALLER).then(
+      running.api.services.lease.leaseGrant({ id, ttl }, ROOT_CALLER).then(
         ({ ttl: ttlSeconds }) => {
           if (running.proc.hasExited) return;
           judge.promised(id, ttlSeconds, began);
@@ -98,7 +98,7 @@ export class LeaseHolder {
     if (running === null) return;
     this.#cluster.judge.revoking(id);
     running.proc.run(() => {
-      running.served.services.lease.leaseRevoke({ id }, ROOT_CALLER).catch(() => {});
+      running.api.services.lease.leaseRevoke({ id }, ROOT_CALLER).catch(() => {});
     });
   }
 }

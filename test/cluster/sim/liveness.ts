@@ -183,7 +183,7 @@ export class Liveness {
 
   #probe(running: Running, onServed: () => void): void {
     const client = this.#client;
-    const { lease } = running.served.services;
+    const { lease } = running.api.services;
     const ask = (request: Request): Promise<boolean> =>
       new Promise((resolve) => {
         const done = (): void => resolve(operation.outcome.case === 'ok');

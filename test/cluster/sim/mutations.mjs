@@ -257,14 +257,14 @@ export const mutations = {
   ],
   'an emptied member does not ask whether it has run before': [
     {
-      file: 'src/member/run.ts',
+      file: 'src/member/components.ts',
       from: 'membersAt: (url, ms) => peerClient.members(url, ms),',
       to: '',
     },
   ],
   'a member does not compare its data': [
     {
-      file: 'src/member/run.ts',
+      file: 'src/member/incarnation.ts',
       from: 'dataCheck = config.extSkipDataCheck',
       to: 'dataCheck = true',
     },

@@ -90,13 +90,13 @@ export class Operator {
     const { alarms, store } = running.replica.view();
     const raised = alarms.list(AlarmType.NOSPACE);
     if (raised.length === 0) return;
-    const { kv, maintenance } = running.served.services;
+    const { kv, maintenance } = running.api.services;
     this.run(running, async () => {
       await kv.compact({ revision: store.revision, physical: true });
     });
     for (const one of this.#cluster.running) {
       this.run(one, async () => {
-        await one.served.services.maintenance.defragment({});
+        await one.api.services.maintenance.defragment({});
       });
     }
     this.run(running, async () => {
@@ -120,7 +120,7 @@ export class Operator {
   async #change(running: Running): Promise<void> {
     const { trace } = this.#cluster;
     const { replica } = running;
-    const { cluster } = running.served.services;
+    const { cluster } = running.api.services;
     const members = replica.view().members.list();
     // A member that has just started has an empty member list, and no member can join until the
     // cluster has a version.
@@ -185,7 +185,7 @@ export class Operator {
     if (!this.#mayLeave(gone, members)) return;
     const steps: MemberStep[] = spares.map(({ peerUrl }) => ({ add: [peerUrl] }));
     this.#cluster.trace.count('joint changes asked');
-    await running.served.changeMembers([...steps, { remove: gone.id }]);
+    await running.api.changeMembers([...steps, { remove: gone.id }]);
     this.#cluster.trace.count('joint changes made');
   }
 
@@ -196,7 +196,7 @@ export class Operator {
     const to = voters[this.#random.below(voters.length)];
     if (to === undefined) return;
     this.#cluster.trace.count('transfers asked');
-    this.run(leader, () => leader.served.services.maintenance.moveLeader({ targetId: to }));
+    this.run(leader, () => leader.api.services.maintenance.moveLeader({ targetId: to }));
   }
 
   #compact(running: Running): void {
@@ -204,7 +204,7 @@ export class Operator {
     this.#cluster.trace.count('compactions asked');
     this.run(running, async () => {
       const target = Math.max(1, revision - this.#random.below(40));
-      await running.served.services.kv.compact({ revision: target, physical: false });
+      await running.api.services.kv.compact({ revision: target, physical: false });
     });
   }
 }

@@ -22,7 +22,7 @@ it('a paused client delays reads only at its own member, and only until the stal
   const resets: number[] = [];
   const reset = () => void resets.push(cluster.timeline.nowMs);
   const accountAt = (machine: typeof leader) => {
-    const { responses } = runningOn(machine).served;
+    const { responses } = runningOn(machine).api;
     const connection = new ConnectionAccount(responses, { peer: '', destroy: reset });
     return new CallAccount(connection, { isWindowClosed: true, reset }, '');
   };

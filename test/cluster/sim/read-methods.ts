@@ -21,7 +21,7 @@ export type Found = Pick<RangeResponse, 'header'> | Pick<RangeResponse, 'header'
 type Caller = ReturnType<typeof remoteCaller>;
 
 export const READ_METHODS = {
-  Range: async ({ served }, request, caller) => served.services.kv.range(request, caller),
+  Range: async ({ api }, request, caller) => api.services.kv.range(request, caller),
 
   async RangeStream(running, request, caller) {
     const responses = await call(running, streamMethods.rangeStream, request, caller);
@@ -29,9 +29,9 @@ export const READ_METHODS = {
     return { header: chunks.at(-1)?.header ?? null, kvs: chunks.flatMap(({ kvs }) => kvs) };
   },
 
-  async Txn({ served }, request, caller) {
+  async Txn({ api }, request, caller) {
     const txn = { compare: [], success: [rangeOperation(request).request], failure: [] };
-    const { responses } = await served.services.kv.txn(txn, caller);
+    const { responses } = await api.services.kv.txn(txn, caller);
     return must(responses[0]?.response, 'a response').value;
   },
 
@@ -63,13 +63,13 @@ function leaderOf([first]: readonly LeaderResponse[]): Found {
 
 /** Returns all responses. Observe never ends, so it is cancelled after its first. */
 export async function call<Req, Res>(
-  { served }: Running,
+  { api }: Running,
   { path, encode, decode }: Method<Req, Res>,
   request: Partial<Req>,
   caller: Caller,
 ): Promise<Res[]> {
   const method = must(
-    served.methods.find((one) => one.path === `/${path}`),
+    api.methods.find((one) => one.path === `/${path}`),
     'the method exists',
   );
   if (method.kind === 'unary')

@@ -46,7 +46,7 @@ export class Refusals {
     if (!at) return;
     const id = ++this.#leases as LeaseId;
     this.#call(at, async () => {
-      await at.served.services.lease.leaseGrant({ id, ttl: TTL }, ROOT_CALLER);
+      await at.api.services.lease.leaseGrant({ id, ttl: TTL }, ROOT_CALLER);
       if (!this.#cluster.isInjectingFaults) return;
       trace.count('fault: firewall that rejects');
       for (const one of inside) {
@@ -82,7 +82,7 @@ export class Refusals {
     const { timeline, judge, trace } = this.#cluster;
     const beganMs = timeline.nowMs;
     this.#call(at, async () => {
-      const { ttl } = await at.served.services.lease.renew({ id }, ROOT_CALLER);
+      const { ttl } = await at.api.services.lease.renew({ id }, ROOT_CALLER);
       if (ttl === 0 || at.proc.hasExited) return;
       judge.promised(id, ttl, beganMs);
       const term = this.#cluster.leader?.running?.replica.term ?? 0;

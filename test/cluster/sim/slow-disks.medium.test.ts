@@ -31,7 +31,7 @@ async function load(cluster: Cluster, at: Machine, count: number, apartMs = 300)
   for (let i = 0; i < count; i++) {
     const beganMs = timeline.nowMs;
     runningOn(at).proc.run(() => {
-      const response = runningOn(at).served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
+      const response = runningOn(at).api.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
       Promise.resolve(response).then(
         () => results.push(timeline.nowMs - beganMs),
         (error) => results.push(error),
@@ -147,7 +147,7 @@ describe('a member', () => {
     const three = await started(1);
     const { cluster, leader } = three;
     const at = fault(three);
-    const { replica, proc, served } = runningOn(at);
+    const { replica, proc, api } = runningOn(at);
     const warn = vi.fn();
     const log = new AvailabilityLog(replica, { ...cluster.log, warn }, 1000);
     log.isPublished = true;
@@ -155,9 +155,7 @@ describe('a member', () => {
     proc.clock.every(100, () => log.tick(proc.clock.monotonic()));
     await load(cluster, leader, 1, 50);
     proc.run(() => {
-      Promise.resolve(served.services.kv.range(rangeRequest('k', {}), LOCAL_CALLER)).catch(
-        () => {},
-      );
+      Promise.resolve(api.services.kv.range(rangeRequest('k', {}), LOCAL_CALLER)).catch(() => {});
     });
     await load(cluster, leader, 25);
     return warn.mock.calls.map(([, fields]) => fields['waiting-for']);

@@ -19,9 +19,9 @@ async function withLeases(ttl = TTL) {
   const ttls: (number | Error)[] = [];
   /** Like a client outside the member, it keeps sending while the member does not run. */
   const keepRenewing = (at: Machine): void => {
-    const { proc, served } = runningOn(at);
+    const { proc, api } = runningOn(at);
     proc.run(() => {
-      served.services.lease.renew({ id: RENEWED }).then(
+      api.services.lease.renew({ id: RENEWED }).then(
         (response) => ttls.push(response.ttl),
         (error) => ttls.push(error),
       );
@@ -85,7 +85,7 @@ it('a lease does not expire while its forwarded renewal waits for a slow leader 
   leader.disk.syncMs = 950;
   keepRenewing(followers[0]);
   for (let i = 0; i < 200; i++) {
-    void runningOn(followers[0]).served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
+    void runningOn(followers[0]).api.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER);
     await cluster.until(100);
   }
   expect(runningOn(leader).replica.isLeader).toBe(true);
@@ -94,13 +94,13 @@ it('a lease does not expire while its forwarded renewal waits for a slow leader 
 
 it('a deposed leader renews no lease after it receives a stale heartbeat response', async () => {
   const { cluster, leader, followers, ttls, keepRenewing } = await withLeases();
-  const { proc, served, started, replica } = runningOn(leader);
+  const { proc, api, started, replica } = runningOn(leader);
   leader.disk.stallUntil(cluster.timeline.nowMs + 60_000);
   for (const { number } of followers) {
     cluster.network.link(leader.number, number).isCut = true;
     cluster.network.link(number, leader.number).isCut = true;
   }
-  Promise.resolve(served.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER)).catch(() => {});
+  Promise.resolve(api.services.kv.put(putRequest('k', 'v', {}), LOCAL_CALLER)).catch(() => {});
   await cluster.until(5000);
   const { memberId: from } = runningOn(followers[0]).replica;
   const envelope = { from, to: replica.memberId, term: replica.term, context: new Uint8Array() };
@@ -119,7 +119,7 @@ it('an isolated leader with a hung disk renews no lease, even before it steps do
     cluster.network.link(leader.number, number).isCut = true;
     cluster.network.link(number, leader.number).isCut = true;
   }
-  const { kv } = runningOn(leader).served.services;
+  const { kv } = runningOn(leader).api.services;
   Promise.resolve(kv.put(putRequest('k', 'v', {}), LOCAL_CALLER)).catch(() => {});
   await cluster.until(2100);
   keepRenewing(leader);

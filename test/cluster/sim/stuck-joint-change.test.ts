@@ -30,8 +30,8 @@ it.each([2, 3])(
     ];
     const forgetting = vi.spyOn(LeavingVoters.prototype, 'set').mockImplementation(() => {});
     onTestFinished(() => forgetting.mockRestore());
-    const { served } = runningOn(leader);
-    await outcomeOf(cluster, leader, () => served.changeMembers(steps));
+    const { api } = runningOn(leader);
+    await outcomeOf(cluster, leader, () => api.changeMembers(steps));
     await cluster.until(10_000);
     const [one = leader] = added;
     const put = () =>

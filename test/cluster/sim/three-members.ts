@@ -36,12 +36,12 @@ export async function started(seed: number, changed: Partial<Settings> = {}, ini
 export async function outcomeOf<T>(
   cluster: Cluster,
   at: Machine,
-  call: (services: ReturnType<typeof runningOn>['served']['services']) => T | Promise<T>,
+  call: (services: ReturnType<typeof runningOn>['api']['services']) => T | Promise<T>,
 ): Promise<T | Error> {
-  const { proc, served } = runningOn(at);
+  const { proc, api } = runningOn(at);
   const outcomes: (T | Error)[] = [];
   const end = (outcome: T | Error): unknown => outcomes.push(outcome);
-  proc.run(() => void Promise.resolve(call(served.services)).then(end, end));
+  proc.run(() => void Promise.resolve(call(api.services)).then(end, end));
   await cluster.until(60_000, () => outcomes.length > 0);
   return must(outcomes[0], 'the call has ended');
 }

@@ -40,7 +40,7 @@ it.each([
       ...gone.map((machine) => ({ remove: runningOn(machine).replica.memberId })),
     ];
     const changed = await outcomeOf(cluster, leader, () =>
-      runningOn(leader).served.changeMembers(steps),
+      runningOn(leader).api.changeMembers(steps),
     );
     expect(changed).toHaveLength(kept.length + added);
 

@@ -92,8 +92,8 @@ export class WatchClient {
     this.#attachLater();
   }
 
-  #attach({ proc, replica, served }: Running): void {
-    const method = served.methods.find(({ name }) => name === 'Watch');
+  #attach({ proc, replica, api }: Running): void {
+    const method = api.methods.find(({ name }) => name === 'Watch');
     assert(method?.kind === 'bidi', 'a member serves watches');
     let isAttached = true;
     let input: Input<Uint8Array> | null = null;

@@ -9,7 +9,7 @@ import type { Etcd, EtcdCluster, EtcdOptions } from '../../../src/index.ts';
 import { planOf } from '../../../src/kit/embed/options.ts';
 import { silentLog } from '../../../src/log/log.ts';
 import { type Member, openMember } from '../../../src/member/member.ts';
-import { MemoryDataDir } from '../../../src/member/storage.ts';
+import { MemoryDataDir } from '../../../src/member/memory-data-dir.ts';
 import { systemClock } from '../../../src/platform/clock.ts';
 import { startCluster, startEtcd } from '../../support/kit.ts';
 import type { Observer } from './entry.ts';

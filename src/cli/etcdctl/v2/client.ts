@@ -3,6 +3,7 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { text as readText } from 'node:stream/consumers';
+import { errorMessage } from '../../../base/errors.ts';
 import { timeoutSignal, timerMs } from '../../../platform/clock.ts';
 import { routeTo } from '../../../platform/http-tunnel.ts';
 import { verifyingAgent } from '../../../tls/dial.ts';
@@ -86,7 +87,7 @@ export class Client {
       } catch (error) {
         if (signal?.aborted)
           fail(this.#call, 'Error:  context deadline exceeded', Exit.SERVER_ERROR);
-        problems.push(`error #${problems.length}: ${endpoint}: ${(error as Error).message}`);
+        problems.push(`error #${problems.length}: ${endpoint}: ${errorMessage(error)}`);
         if (request.method !== 'GET' && !(error instanceof NotSent)) break;
       }
     }

@@ -1,6 +1,7 @@
 /** The v2 commands `member` and `cluster-health`, with the output of etcdctl 3.4. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { errorMessage } from '../../../base/errors.ts';
 import { goQuote } from '../../../config/go-text.ts';
 import { type Call, type Command, CommandError } from '../../commands/command.ts';
 import { isSet } from '../../commands/flags.ts';
@@ -77,7 +78,7 @@ async function isHealthy(
       out(`member ${id} is ${state}: got ${state} result from ${url}\n`);
       return state === 'healthy';
     } catch (error) {
-      out(`failed to check the health of member ${id} on ${url}: ${(error as Error).message}\n`);
+      out(`failed to check the health of member ${id} on ${url}: ${errorMessage(error)}\n`);
     }
   }
   const reason =

@@ -3,12 +3,13 @@
 import { dirname } from 'node:path';
 import { ROOT } from '../../../auth/auth-store.ts';
 import { metaRows } from '../../../base/buckets.ts';
+import { closing } from '../../../base/closing.ts';
 import type { Engine } from '../../../base/ports.ts';
 import { finish } from '../../../base/steps.ts';
 import { EMPTY_KEY, hexId, type Key, type LeaseId } from '../../../base/types.ts';
 import { configFromOptions } from '../../../config/options.ts';
 import { silentLog } from '../../../log/log.ts';
-import { openAuth } from '../../../member/storage.ts';
+import { openAuth } from '../../../member/auth-providers.ts';
 import { FROM_KEY } from '../../../mvcc/key-range.ts';
 import { encodeCompactRevision } from '../../../mvcc/record.ts';
 import { systemClock, yieldToLoop } from '../../../platform/clock.ts';
@@ -55,16 +56,13 @@ export async function rebuild(options: RebuildOptions) {
   const auth = openAuth(config, systemClock, silentLog());
   const system = { clock: systemClock, random: systemRandom, yieldToLoop, disk: systemDisk };
   const world = { ...system, config, auth, space: () => true, signal: options.signal };
-  try {
-    const loaded = await load(options, await options.newEngine());
-    const digest = await readDigest(dirname(options.database));
-    const draft =
-      (await fromWholeWal(options, world, loaded, digest)) ??
-      (await fromBackend(options, world, loaded, digest));
-    return await finishDraft(draft, options);
-  } finally {
-    await auth.passwords.close();
-  }
+  await using _passwords = closing(auth.passwords);
+  const loaded = await load(options, await options.newEngine());
+  const digest = await readDigest(dirname(options.database));
+  const draft =
+    (await fromWholeWal(options, world, loaded, digest)) ??
+    (await fromBackend(options, world, loaded, digest));
+  return await finishDraft(draft, options);
 }
 
 async function fromBackend(

@@ -10,6 +10,7 @@ import { realpathSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { dirname, join, sep } from 'node:path';
 import { assert } from '../../../base/assert.ts';
+import { closing } from '../../../base/closing.ts';
 import type { Engine } from '../../../base/ports.ts';
 import { syncOutputDir, systemDisk } from '../../../platform/disk.ts';
 import { fsync } from '../../../platform/file-sync.ts';
@@ -43,48 +44,32 @@ export async function salvage(options: SalvageOptions): Promise<Report> {
     throw new Error(`${output} is inside ${dataDir}, which salvage does not change`);
   }
   const draft = `${output}.${randomUUID()}.part`;
-  try {
-    const report = await whileStopped({ ...options, database, scratchIn }, async (scratch) => {
-      const engines: Engine[] = [];
-      const newEngine = async (): Promise<Engine> => {
-        const engine = await LevelEngine.open(join(scratch, `${engines.length}`), { syncs: false });
-        engines.push(engine);
-        return engine;
-      };
-      try {
-        const { engine, ...result } = await rebuild({ ...options, database, newEngine });
-        await writeSnapshot(engine, draft, options.signal);
-        return { path: output, keepsUncertain: options.keepUncertain, ...result };
-      } finally {
-        for (const engine of engines) await engine.close();
-      }
-    });
-    const { totalKey } = await snapshotStatus(draft, false, () => options.signal.throwIfAborted());
-    assert(totalKey === report.keys, 'the snapshot holds the keys that were salvaged');
-    await systemDisk.rename(draft, output);
-    await syncOutputDir(scratchIn);
-    return report;
-  } finally {
-    await systemDisk.remove(draft);
-  }
+  await using files = new AsyncDisposableStack();
+  files.defer(() => systemDisk.remove(draft));
+  const report = await whileStopped({ ...options, database, scratchIn }, async (scratch) => {
+    await using engines = new AsyncDisposableStack();
+    let count = 0;
+    const newEngine = async (): Promise<Engine> =>
+      engines.use(closing(await LevelEngine.open(join(scratch, `${count++}`), { syncs: false })));
+    const { engine, ...result } = await rebuild({ ...options, database, newEngine });
+    await writeSnapshot(engine, draft, options.signal);
+    return { path: output, keepsUncertain: options.keepUncertain, ...result };
+  });
+  const { totalKey } = await snapshotStatus(draft, false, () => options.signal.throwIfAborted());
+  assert(totalKey === report.keys, 'the snapshot holds the keys that were salvaged');
+  await systemDisk.rename(draft, output);
+  await syncOutputDir(scratchIn);
+  return report;
 }
 
 async function writeSnapshot(engine: Engine, path: string, signal: AbortSignal): Promise<void> {
-  const file = await open(path, 'wx', 0o600);
-  try {
-    const image = await openImage(engine, async () => signal.throwIfAborted());
-    const hash = createHash('sha256');
-    try {
-      for await (const chunk of image.read()) {
-        hash.update(chunk);
-        await file.appendFile(chunk);
-      }
-    } finally {
-      await image.close();
-    }
-    await file.appendFile(hash.digest());
-    await fsync(file);
-  } finally {
-    await file.close();
+  await using file = closing(await open(path, 'wx', 0o600));
+  await using image = closing(await openImage(engine, async () => signal.throwIfAborted()));
+  const hash = createHash('sha256');
+  for await (const chunk of image.read()) {
+    hash.update(chunk);
+    await file.appendFile(chunk);
   }
+  await file.appendFile(hash.digest());
+  await fsync(file);
 }

@@ -9,7 +9,7 @@ import type { Pair } from '../../../config/key-file.ts';
 import type { GivenSettings } from '../../../config/options.ts';
 import { silentLog } from '../../../log/log.ts';
 import type { Member } from '../../../member/member.ts';
-import type { MemoryDataDir } from '../../../member/storage.ts';
+import type { MemoryDataDir } from '../../../member/memory-data-dir.ts';
 import type { ReplicaStatus } from '../../../replica/roles.ts';
 import { operationText } from '../calls/match.ts';
 import { PeerNetwork } from '../faults/peers.ts';
@@ -320,8 +320,8 @@ async function readBarrier({ replica }: Member): Promise<void> {
 
 /** Updates the member list of a fork, which still has the peer URLs of its origin. */
 async function adoptPeerUrls(member: Member, settings: GivenSettings): Promise<void> {
-  const { memberId: id, replica, served } = member;
+  const { memberId: id, replica, api } = member;
   const peerUrls = settings.initialAdvertisePeerUrls ?? member.peerUrls;
   if (replica.view().members.get(id)?.peerUrls.join() === peerUrls.join()) return;
-  await served.services.cluster.memberUpdate({ id, peerUrls });
+  await api.services.cluster.memberUpdate({ id, peerUrls });
 }

@@ -12,8 +12,8 @@ import {
   openMember,
   type StopMode,
 } from '../../../member/member.ts';
+import { MemoryDataDir } from '../../../member/memory-data-dir.ts';
 import { orderPolicyOf } from '../../../member/order-policy.ts';
-import { MemoryDataDir } from '../../../member/storage.ts';
 import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import type { Interceptor } from '../calls/interceptor.ts';

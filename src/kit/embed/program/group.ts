@@ -78,15 +78,11 @@ export class ProgramGroup extends Group<ProgramHost> {
       ...Object.fromEntries(login),
       tls: tls && { ...tls, rejectUnauthorized: false },
     };
-    const client = connectWith(host.directUrl, options, {
+    await using client = connectWith(host.directUrl, options, {
       openChannel: async (url, given) =>
         readingLocally(await systemRuntime.openChannel(url, given)),
     });
-    try {
-      return await use(client);
-    } finally {
-      await client.close();
-    }
+    return await use(client);
   }
 
   /** A read inside a transaction is linearizable. A learner serves no such read. */

@@ -33,7 +33,7 @@ export interface SentError {
 }
 
 export function errorToSend(thrown: unknown): SentError {
-  const error = thrown instanceof Error ? thrown : new Error(String(thrown));
+  const error = Error.isError(thrown) ? thrown : new Error(String(thrown));
   const primitives = Object.entries(error).filter(([, value]) => Object(value) !== value);
   return {
     classIndex: CLASSES.findIndex((each) => error instanceof each),

@@ -55,7 +55,7 @@ export async function attributedTo<T>(
   try {
     return await step();
   } catch (error) {
-    if (error instanceof Error) error.stack += origin?.stack?.replace(/.*/, '') ?? '';
+    if (Error.isError(error)) error.stack += origin?.stack?.replace(/.*/, '') ?? '';
     throw error;
   }
 }

@@ -4,6 +4,7 @@ import { isUtf8 } from 'node:buffer';
 import { extname } from 'node:path';
 import { must } from '../../../base/assert.ts';
 import { bucketOf, buckets } from '../../../base/buckets.ts';
+import { closing } from '../../../base/closing.ts';
 import type { Row } from '../../../base/ports.ts';
 import { ValueError } from '../../../base/value-error.ts';
 import { openBboltFile } from '../../../bbolt/source.ts';
@@ -62,7 +63,7 @@ export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
 }
 
 async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
-  const file = await systemDisk.open(path, 'read');
+  await using file = closing(await systemDisk.open(path, 'read'));
   const present = new Map<string, KeyValue>();
   const leases = new Map<bigint, PairLease>();
   try {
@@ -82,8 +83,6 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
     }
   } catch (cause) {
     throw new ValueError(`seed ${path} is not an etcd snapshot`, { cause });
-  } finally {
-    await file.close();
   }
   return [...present.values()].map(({ keyBytes, bytes, lease }) =>
     lease === 0n ? [keyBytes, bytes] : [keyBytes, bytes, leases.get(lease) ?? { ttl: 1 }],

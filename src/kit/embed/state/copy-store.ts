@@ -1,10 +1,11 @@
 /** Copies a running member's whole store into memory: keys, history, leases and users. */
 
+import { closing } from '../../../base/closing.ts';
 import type { Engine } from '../../../base/ports.ts';
 import type { RowKey } from '../../../base/types.ts';
 import { configFromOptions, type GivenSettings } from '../../../config/options.ts';
 import type { Member } from '../../../member/member.ts';
-import { MemoryDataDir } from '../../../member/storage.ts';
+import { MemoryDataDir } from '../../../member/memory-data-dir.ts';
 import { MemoryDisk } from '../../../platform/memory-disk.ts';
 import { MemoryEngine } from '../../../storage/memory-engine.ts';
 
@@ -28,12 +29,8 @@ export async function copyStore(
 
 async function inMemory(engine: Engine): Promise<MemoryEngine> {
   const copy = new MemoryEngine();
-  const view = engine.snapshot();
-  try {
-    const replacement = await copy.beginReplacement(view.walk(ALL_ROWS));
-    await replacement.commit(() => undefined);
-    return copy;
-  } finally {
-    await view.close();
-  }
+  await using view = closing(engine.snapshot());
+  const replacement = await copy.beginReplacement(view.walk(ALL_ROWS));
+  await replacement.commit(() => undefined);
+  return copy;
 }

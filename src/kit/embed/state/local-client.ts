@@ -4,7 +4,7 @@
  */
 
 import { must } from '../../../base/assert.ts';
-import { codeOf } from '../../../base/errors.ts';
+import { codeOf, errorMessage } from '../../../base/errors.ts';
 import { microtask } from '../../../base/host.ts';
 import { contiguous } from '../../../base/message.ts';
 import { connectWith, type EtcdClient } from '../../../client/client.ts';
@@ -25,12 +25,8 @@ export async function withLocalClient<T>(
   member: Member,
   use: (client: EtcdClient) => Promise<T>,
 ): Promise<T> {
-  const client = connectWith('http://local', {}, { openChannel: () => channelTo(member) });
-  try {
-    return await use(client);
-  } finally {
-    await client.close();
-  }
+  await using client = connectWith('http://local', {}, { openChannel: () => channelTo(member) });
+  return await use(client);
 }
 
 /** Makes a range serializable by appending that field: concatenated protobuf messages merge. */
@@ -43,7 +39,7 @@ export function asSerializable(path: string, request: Uint8Array): Uint8Array {
 function channelTo(member: Member): Channel {
   const methodAt = (path: string): Method =>
     must(
-      member.served.methods.find((method) => method.path === `/${path}`),
+      member.api.methods.find((method) => method.path === `/${path}`),
       path,
     );
   return {
@@ -94,6 +90,6 @@ function openStream(method: StreamMethod, listener: StreamListener): ChannelStre
 }
 
 function clientErrorOf(error: unknown): ClientError {
-  const text = error instanceof Error ? error.message : String(error);
+  const text = errorMessage(error);
   return new ClientError({ code: codeName(codeOf(error)), text });
 }

@@ -46,7 +46,7 @@ async function refusalOf(lab: Lab, node: string, command: () => Promise<string[]
     const [program, ...args] = must(lab.sandbox, 'a sandbox').commandOn(node, await command());
     const result = await run(program, args, { timeout: LOGIN_MS_MAX }).catch((error) => error);
     code = result.code;
-    return result instanceof Error
+    return Error.isError(result)
       ? String(Object(result).stderr).replace(/^psql: (error: )?|\n.*/gs, '')
       : null;
   };

@@ -14,9 +14,9 @@ const TOO_EARLY =
 
 /** A linearizable read of everything, or `null` if the member does not serve. */
 export function read(site: Site, machine: Machine) {
-  return site.call(machine, async ({ served, replica }) => {
+  return site.call(machine, async ({ api, replica }) => {
     const all = rangeRequest({ prefix: '' }, {});
-    const { header, kvs } = await served.services.kv.range(all, LOCAL_CALLER);
+    const { header, kvs } = await api.services.kv.range(all, LOCAL_CALLER);
     const pairs = kvs.map((kv) => pairOf(kv));
     const members = replica.view().members.list();
     return {

@@ -221,7 +221,7 @@ describe('a member that starts normally', () => {
     const { site, a, b, hasLogged } = await running(bootstrapTogether, 3, {
       compactionSleepInterval,
     });
-    await site.call(b, async ({ served: { services }, replica }) => {
+    await site.call(b, async ({ api: { services }, replica }) => {
       await services.kv.deleteRange(deleteRequest(target), LOCAL_CALLER);
       await services.kv.compact({ revision: replica.view().store.revision, physical: false });
     });

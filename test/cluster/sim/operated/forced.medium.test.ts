@@ -69,7 +69,7 @@ it('a survivor can repeat it, also after a voter was added with a wrong address'
     startForced(site, a);
     await checkServing(site, [a]);
     const request = { peerUrls: [`http://nowhere-${round}:2380`], isLearner: false };
-    await site.call(a, ({ served }) => served.services.cluster.memberAdd(request));
+    await site.call(a, ({ api }) => api.services.cluster.memberAdd(request));
     expect(memberCount(a)).toBe(2);
     await site.stop(a);
   }

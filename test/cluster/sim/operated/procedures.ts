@@ -37,7 +37,7 @@ export async function add(site: Site, machine: Machine): Promise<void> {
   const request = { peerUrls: [machine.peerUrl], isLearner: way === 'learner' };
   await site.empty(machine);
   if (way !== '--ext-join') {
-    await site.insist((at) => listed(at, machine) ?? at.served.services.cluster.memberAdd(request));
+    await site.insist((at) => listed(at, machine) ?? at.api.services.cluster.memberAdd(request));
     await site.until(100);
   }
   const token = site.members[0]?.bootstrapFlags?.initialClusterToken;
@@ -48,7 +48,7 @@ export async function add(site: Site, machine: Machine): Promise<void> {
   if (!(await whenServing(site, [machine])) || way !== 'learner') return;
   await site.insist((at) => {
     const { id, isLearner } = must(listed(at, machine), 'it was added');
-    return isLearner && at.served.services.cluster.memberPromote({ id });
+    return isLearner && at.api.services.cluster.memberPromote({ id });
   });
 }
 
@@ -56,7 +56,7 @@ export async function remove(site: Site, machine: Machine): Promise<void> {
   site.members = site.others(machine);
   await site.insist((at) => {
     const member = listed(at, machine);
-    return member !== undefined && at.served.services.cluster.memberRemove({ id: member.id });
+    return member !== undefined && at.api.services.cluster.memberRemove({ id: member.id });
   });
   await site.until(2000);
   await site.stop(machine);
@@ -111,7 +111,7 @@ export const PROCEDURES = {
   },
   async 'move the leader'(site, { memberId: targetId }) {
     if (targetId === null) return;
-    await site.insist(({ served }) => served.services.maintenance.moveLeader({ targetId }));
+    await site.insist(({ api }) => api.services.maintenance.moveLeader({ targetId }));
   },
   async 'set --ext-join on all'(site) {
     for (const machine of site.members) site.addExtJoin(machine);

@@ -204,10 +204,10 @@ export class Site extends SimulatedCluster {
     });
   }
 
-  async #put(at: Machine, { served }: Running): Promise<true> {
+  async #put(at: Machine, { api }: Running): Promise<true> {
     const key = `k${this.#writes++}`;
     const { acknowledged } = this;
-    await served.services.kv.put(putRequest(key, at.name, {}), LOCAL_CALLER);
+    await api.services.kv.put(putRequest(key, at.name, {}), LOCAL_CALLER);
     acknowledged.set(key, at);
     return true;
   }
@@ -218,7 +218,7 @@ export class Site extends SimulatedCluster {
     const at = oneOf(random, this.machines);
     if (!this.isBusy || !this.members.includes(at) || !this.accepts(at)) return;
     void this.#send(at, async (running) => {
-      const { kv } = running.served.services;
+      const { kv } = running.api.services;
       if (random.below(8) > 0) return void (await this.#put(at, running));
       await kv.put(putRequest('lock', at.name, {}), LOCAL_CALLER);
       await kv.deleteRange(deleteRequest('lock'), LOCAL_CALLER);
