@@ -1,7 +1,5 @@
 # shellcheck shell=bash
 # The stages of .ci/long, for .ci/stage. Each has one subject, and consists of steps.
-# shellcheck source=.ci/subjects.sh
-. .ci/subjects.sh
 
 PATRONI_VERSION=5.0.0
 PYTHON_VERSION=3.15
@@ -35,6 +33,32 @@ on_current_patroni() {
   "$CURRENT_PATRONI/patroni" --version
   PATH=$CURRENT_PATRONI:$PATH PATRONI=$CURRENT_PATRONI/patroni \
     PATRONI_CMD=$CURRENT_PATRONI/patroni PATRONICTL_CMD=$CURRENT_PATRONI/patronictl "$@"
+}
+
+# subject_of FILE: sets SUBJECT to the stage that runs the long tests of that file.
+subject_of() {
+  case $1 in
+    test/server/scale/* | test/server/logins.* | test/ui/*) SUBJECT=scale ;;
+    test/cluster/outage.*) SUBJECT=speed ;;
+    test/cluster/sim/* | test/cluster/raft/* | src/client/*) SUBJECT=simulation ;;
+    test/cluster/operator/*) SUBJECT=beside-etcd ;;
+    *.cluster.test.ts | test/cluster/*) SUBJECT=cluster ;;
+    test/storage/power-cuts/*) SUBJECT=power-cuts ;;
+    test/storage/*) SUBJECT=storage ;;
+    test/server/leaks/*) SUBJECT=leaks ;;
+    test/server/*) SUBJECT=clients ;;
+    test/compat/* | test/cli/*) SUBJECT=beside-etcd ;;
+    test/kit/*) SUBJECT=kit ;;
+    test/patroni/slow-disks.* | test/patroni/absent-member.* | test/patroni/learner.* | test/patroni/lost-token.*) SUBJECT=dcs ;;
+    test/patroni/restore.* | test/patroni/membership.* | test/patroni/withdrawn-rights.*) SUBJECT=dcs ;;
+    test/patroni/check* | test/patroni/matrix* | test/patroni/settings.*) SUBJECT=lab-check ;;
+    test/patroni/*) SUBJECT=lab ;;
+    test/package/node-only.*) SUBJECT=project ;;
+    test/package/*.slow.* | test/package/examples.* | test/package/new-projects.*) SUBJECT=install ;;
+    test/package/matrix.* | test/package/platforms.* | test/package/reproducible.*) SUBJECT=install ;;
+    test/package/*) SUBJECT=package ;;
+    *) SUBJECT=project ;;
+  esac
 }
 
 # own_tests SUITE [ARGUMENT...]: runs this stage's files of the long suite, or its tests of another

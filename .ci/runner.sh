@@ -7,9 +7,9 @@ STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-3600}
 PHASES=()
 # Shared by all worktrees.
 STATE=$(git rev-parse --path-format=absolute --git-common-dir)/ci || exit 1
-# If a script sets this, it does not repeat a stage that passed on the same files.
+# If a script sets this, it does not repeat a stage that passed on the same commit.
 REMEMBER=
-. .ci/passed.sh
+. .ci/resume.sh
 
 # phase LANE...: phases run in order, and the lanes of one phase at the same time (in order with
 # SERIAL=1). A lane is a comma-separated sequence of stages, each NAME or NAME:ARGUMENT.
@@ -107,13 +107,13 @@ summarize() {
   echo 'all stages passed'
 }
 
-# run_phases [--owed | --save | STAGE...]
+# run_phases [--owed | --record | STAGE...]
 run_phases() {
   local name lanes lane
   if [ -n "$REMEMBER" ]; then
-    open_records || return
+    open_passes || return
     [ "$*" != --owed ] || { report_owed; return; }
-    [ "$*" != --save ] || { save_records $(WANTED='' selected "${PHASES[*]}"); return; }
+    [ "$*" != --record ] || { print_record $(WANTED='' selected "${PHASES[*]}"); return; }
   fi
   for name in "$@"; do
     [ -z "$(WANTED=$name selected "${PHASES[*]}")" ] || continue

@@ -53,5 +53,4 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # A saved pass says nothing of this week's npm, Node and runner.
-      - run: AGAIN=1 .ci/long tools build ${{ matrix.stage }}
+      - run: .ci/long tools build ${{ matrix.stage }}

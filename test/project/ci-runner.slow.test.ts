@@ -1,5 +1,5 @@
 // The runner of .ci/long, with small stages in a repository of its own.
-import { execFileSync, spawn } from 'node:child_process';
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -38,7 +38,6 @@ const sh = (script: string) => execFileSync('bash', ['-ec', script], { cwd, env:
 beforeEach(async () => {
   cwd = await scratch(onTestFinished);
   cpSync(join(import.meta.dirname, '../../.ci'), join(cwd, '.ci'), { recursive: true });
-  rmSync(join(cwd, '.ci/passed.txt'), { force: true });
   for (const name of ['node_modules', 'out', 'test']) mkdirSync(join(cwd, name));
   for (const [path, text] of Object.entries(FILES)) writeFileSync(join(cwd, path), text);
   sh(`git init -qb main && ${COMMIT}`);
@@ -65,7 +64,7 @@ function start(args: readonly string[] = [], more = {}) {
 
 const run = (...args: Parameters<typeof start>) => start(...args).result;
 
-it('the CI runner runs each stage only once while the files are unchanged, and records its duration', async () => {
+it('the CI runner runs each stage only once on a commit, and records its duration', async () => {
   expect(await run(['a'])).toMatchObject({ code: 0, ran: ['build', 'a'], owed: 'b:1/2 c' });
   expect(await run(['--owed'])).toMatchObject({ code: 1, ran: [], owed: 'b:1/2 c' });
   expect(await run()).toMatchObject({ code: 0, ran: ['b', 'c'], owed: 'nothing' });
@@ -75,51 +74,43 @@ it('the CI runner runs each stage only once while the files are unchanged, and r
   expect(await run()).toMatchObject({ code: 0, ran: ALL });
 });
 
+/** Returns the exit code of `--record`, and what it prints on stdout. */
+function record() {
+  const { status, stdout } = spawnSync('bash', ['.ci/long', '--record'], { cwd, env: ENV });
+  return { status, stdout: String(stdout) };
+}
+const NO_RECORD = { status: 1, stdout: '' };
+
+it('the record of a release names the commit and its stages, once the last of them has passed', async () => {
+  expect(await run(['a', 'c'])).toMatchObject({ code: 0 });
+  expect(record()).toEqual(NO_RECORD);
+  expect(await run([], { B: 'exit 1' })).toMatchObject({ code: 1 });
+  expect(record()).toEqual(NO_RECORD);
+  await run();
+  const commit = String(sh('git rev-parse HEAD')).trim();
+  expect(record()).toEqual({
+    status: 0,
+    stdout: `.ci/long passed on ${commit}\n\nbuild\na\nb:1/2\nc\n`,
+  });
+});
+
 it.each([
-  ['README.md', []],
-  ['test/kit/a.long.test.ts', ['kit']],
-  ['docs/a.md', ['kit']],
-  ['test/kit/helper.ts', ['build', 'leaks', 'kit']],
-  ['src/a.ts', ['build', 'leaks', 'kit']],
-  ['src/lab/a.ts', ['build']],
-])(
-  'after a change to %s, the CI runner reruns only the stages that depend on it: %j',
-  async (path, ran) => {
-    sh(`sed -i '/phase c/d; s|a,b:1/2|leaks,kit|' .ci/long && ${COMMIT}`);
-    await run();
-    sh(`mkdir -p "$(dirname ${path})" && touch ${path} && ${COMMIT}`);
-    expect(await run()).toMatchObject({ code: 0, ran, owed: 'nothing' });
-  },
-);
+  ['a later failure', 'AGAIN=1 B=false TMPDIR=$PWD/out bash .ci/long b || true'],
+  ['an uncommitted change', 'echo second >source'],
+  ['another commit', COMMIT],
+])('a full pass yields no record after %s', async (_, change) => {
+  expect(await run()).toMatchObject({ code: 0, owed: 'nothing' });
+  sh(change);
+  expect(record()).toEqual(NO_RECORD);
+});
 
-/** Leaves what a new clone has. */
-const FORGET_ALL = 'rm -r .git/ci dist';
-
-it('a commit carries the saved passes to a new clone, until a file changes', async () => {
-  await run([], { B: 'exit 1' });
-  expect(await run(['--save'])).toMatchObject({ code: 0, ran: [] });
-  sh(`${COMMIT} && ${FORGET_ALL}`);
-  expect(await run(['--owed'])).toMatchObject({ code: 1, owed: 'build b:1/2' });
-  expect(await run()).toMatchObject({ code: 0, ran: ['build', 'b'], owed: 'nothing' });
-  sh(`echo second >source && ${COMMIT} && ${FORGET_ALL}`);
+it('a run with uncommitted changes yields no record, even once they are undone', async () => {
+  await run(['build']);
+  sh('touch new');
   expect(await run()).toMatchObject({ code: 0, ran: ALL });
-});
-
-it('a later failure overrides a saved pass, and the next save drops it', async () => {
-  await run();
-  await run(['--save']);
-  sh(COMMIT);
-  expect(await run(['b'], { AGAIN: '1', B: 'exit 1' })).toMatchObject({ code: 1, owed: 'b:1/2' });
-  await run(['--save']);
-  sh(`${COMMIT} && ${FORGET_ALL}`);
-  expect(await run(['--owed'])).toMatchObject({ code: 1, owed: 'build b:1/2' });
-});
-
-it('the CI runner saves no passes of a tree with uncommitted changes', async () => {
-  await run();
-  sh('echo second >source');
-  expect(await run(['--save'])).toMatchObject({ code: 1 });
-  expect(existsSync(join(cwd, '.ci/passed.txt'))).toBe(false);
+  expect(record()).toEqual(NO_RECORD);
+  sh('rm new');
+  expect(record()).toEqual(NO_RECORD);
 });
 
 it.each([

@@ -1,13 +1,9 @@
 # shellcheck shell=bash
-# Remembers which stages passed on which files, for runner.sh. PASSED is the directory of the
-# records, or empty if this run neither reads nor writes them.
-# Safety: a record means that the stage ran to its end on the files that can affect it, and on their
-# build.
-# shellcheck source=.ci/subjects.sh
-. .ci/subjects.sh
+# Remembers which stages passed on a commit, so that runner.sh can resume a run.
+# Safety: a stage has a file in PASSED only if it last ran to its end on COMMIT and on its build.
+
+# The directory of COMMIT's passes, or empty if this run neither reads nor writes them.
 PASSED=
-# The names of records that a commit carries, one on each line.
-SAVED=.ci/passed.txt
 
 is_clean() {
   local changes
@@ -21,28 +17,21 @@ test_settings() {
     grep -vxE 'PATH|HOME|TMPDIR|CHROMIUM|ETCD_TEST_CACHE' | sort -u | xargs
 }
 
-open_records() {
+open_passes() {
   local settings
   settings=$(test_settings)
   if ! is_clean; then
-    echo 'No results are reused or remembered: the tree has uncommitted changes.'
+    echo 'No results are reused or remembered: the tree has uncommitted changes.' >&2
   elif [ -n "$settings" ]; then
-    echo "No results are reused or remembered: the environment sets $settings."
+    echo "No results are reused or remembered: the environment sets $settings." >&2
   else
     COMMIT=$(git rev-parse HEAD) || return
-    PASSED=$STATE/passed
+    PASSED=$STATE/passed/$COMMIT
     mkdir -p "$PASSED"
   fi
 }
 
-# A record is named by its stage and a hash of the files of COMMIT that can affect the stage.
-record_of() {
-  local object file digest
-  digest=$(git ls-tree -rz "$COMMIT" | while IFS=$'\t' read -rd '' object file; do
-    if affects "$1" "$file"; then echo "$object $file"; fi
-  done | sha256sum)
-  echo "$PASSED/${1//[:\/]/-}-${digest%% *}"
-}
+pass_of() { echo "$PASSED/${1//[:\/]/-}"; }
 
 # Git ignores these, so a clean tree can still have the build of another commit.
 build_digest() {
@@ -52,30 +41,12 @@ build_digest() {
 # This stage changes the machine and checks nothing, so every run repeats it.
 is_installer() { [ "$1" = tools ]; }
 
-# A local record overrides a saved one. An empty record is that of a run which has not passed.
 has_passed() {
-  local record
-  [ -n "$PASSED" ] && record=$(record_of "$1") || return
-  if [ "$1" = build ]; then
-    [ -s "$record" ] && [ "$(<"$record")" = "$(build_digest)" ]
-  elif [ -e "$record" ]; then
-    [ -s "$record" ]
-  else
-    grep -qxF "${record##*/}" <(git show "$COMMIT:$SAVED" 2>/dev/null)
-  fi
+  [ -n "$PASSED" ] && [ -s "$(pass_of "$1")" ] || return
+  [ "$1" != build ] || [ "$(<"$(pass_of build)")" = "$(build_digest)" ]
 }
 
-forget() { [ -z "$PASSED" ] || : >"$(record_of "$1")"; }
-
-# save_records STAGE...: leaves out the build, whose record describes this clone's dist.
-save_records() {
-  local stage
-  [ -n "$PASSED" ] || return
-  for stage in "$@"; do
-    if [ "$stage" != build ] && has_passed "$stage"; then basename "$(record_of "$stage")"; fi
-  done >"$SAVED"
-  echo "Commit $SAVED, which lists $(wc -l <"$SAVED") passed stages."
-}
+forget() { [ -z "$PASSED" ] || rm -f "$(pass_of "$1")"; }
 
 # is_unchanged STAGE MARKER: the stage has seen only COMMIT since the file MARKER was made. The
 # times reveal an edit that was undone.
@@ -91,7 +62,7 @@ remember() {
   local digest
   if [ -z "$PASSED" ] || is_installer "$1"; then return 0; fi
   if is_unchanged "$@" && digest=$(build_digest); then
-    echo "$digest" >"$(record_of "$1")"
+    echo "$digest" >"$(pass_of "$1")"
   else
     echo "$1 does not count: the files or the build are not those of ${COMMIT:0:8}"
     return 1
@@ -104,4 +75,12 @@ print_owed() {
   for stage in "$@"; do is_installer "$stage" || has_passed "$stage" || owed+=("$stage"); done
   echo "still owed${PASSED:+ on ${COMMIT:0:8}}: ${owed[*]:-nothing}"
   [ ${#owed[@]} = 0 ]
+}
+
+# print_record STAGE...: prints the record of a release, or fails if any stage is owed.
+print_record() {
+  local stage
+  print_owed "$@" >&2 || return
+  printf '.ci/long passed on %s\n\n' "$COMMIT"
+  for stage in "$@"; do is_installer "$stage" || echo "$stage"; done
 }
