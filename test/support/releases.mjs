@@ -21,6 +21,7 @@ const COMMITS = new Map([
   ['0.9.0', 'c064fdfc'],
   ['0.10.0', '7cc2a7fa'],
   ['0.11.0', 'ab128574'],
+  ['0.12.0', '54edb8e7'],
 ]);
 export const RELEASES = [...COMMITS.keys()];
 export const PREVIOUS_RELEASE = RELEASES.at(-1);
