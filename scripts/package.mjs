@@ -238,7 +238,6 @@ function stageScripts(tree) {
   const lib = join(tree, 'usr/lib/etcd-node');
   stagePrograms(lib);
   stageDependencies(lib, (path) => isNeeded(path) && isForThisMachine(path));
-  put(join(PACKAGING, 'launch.pl'), join(lib, 'launch.pl'));
   for (const program of PROGRAMS) {
     const starter = program === 'etcd' ? program : 'tool';
     put(join(PACKAGING, starter), join(tree, 'usr/bin', program));

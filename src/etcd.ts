@@ -66,7 +66,7 @@ async function main(): Promise<void> {
     process.exit(exitCode);
   }
   prepareForSignals();
-  const launched = takeLaunched(process.env, process.pid);
+  const launched = takeLaunched(process.env);
   const host = { program: launched.program, defaultHost: defaultHost(), hasData };
   const parsed = parseCommandLine(args, process.env, loadConfigText, host);
   if (parsed.kind === 'print') {

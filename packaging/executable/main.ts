@@ -11,7 +11,6 @@ import { debuglog } from 'node:util';
 import { Script } from 'node:vm';
 import { CACHE, loadWith, WRAPPED } from './code-cache.ts';
 import { restartWithMemorySettings } from './memory.ts';
-import { openSystemdSockets } from './systemd.ts';
 
 /**
  * The programs start child processes with Node's command line: `process.execPath`, perhaps
@@ -46,7 +45,6 @@ const [name, ...args] = select(given);
 // A member or a proxy, as opposed to the commands for tests, which start other programs.
 if (name === 'etcd' && /^(-|gateway$|grpc-proxy$)/.test(args[0] ?? '-')) {
   restartWithMemorySettings(given);
-  openSystemdSockets();
 }
 const program = join(import.meta.dirname, 'etcd-node/dist', `${name}.cjs`);
 process.argv = [process.execPath, program, ...args];

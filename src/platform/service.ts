@@ -1,5 +1,5 @@
 /**
- * Running as a system service: signals, descriptors from the launcher, and readiness notification.
+ * Running as a system service: signals, systemd's sockets, and readiness notification.
  */
 
 import { execFile } from 'node:child_process';
@@ -10,6 +10,7 @@ import { errorMessage } from '../base/errors.ts';
 import type { StartupObserver } from '../base/ports.ts';
 import type { Log } from '../log/log.ts';
 import { drainQueues } from '../log/write-queue.ts';
+import { openJournalSocket, openNotifySocket } from './systemd-sockets.ts';
 
 // As in etcd, SIGTERM and SIGINT shut a ready server down gracefully. It then re-raises the signal,
 // which systemd counts as a clean exit. Before it is ready, they kill it immediately.
@@ -60,29 +61,30 @@ function exitBySignal(signal: StopSignal): void {
   process.kill(process.pid, signal);
 }
 
-// A launcher opens the sockets for which Node has no API: packaging/executable/systemd.ts in the
-// single executable, and packaging/launch.pl in the image. It passes each as `pid:descriptor` in an
-// environment variable. The PID guards against a child inheriting the variable, which is also
-// deleted once read.
-
 export interface Launched {
   /** The path by which the program was invoked, for the log. */
   readonly program: string;
   /**
    * The descriptors of the datagram sockets connected to systemd's notification service and to its
-   * journal. Each is `null` if the launcher did not open it.
+   * journal. Each is `null` if it is not open.
    */
   readonly notify: number | null;
   readonly journal: number | null;
 }
 
-export function takeLaunched(env: NodeJS.ProcessEnv, pid: number): Launched {
-  const notify = take(env, 'NOTIFY_FD', pid);
-  const journal = take(env, 'JOURNAL_FD', pid);
-  const isLaunched = basename(process.argv0) === 'etcd';
-  if (isLaunched && process.platform === 'linux') nameProcess();
-  const program = isLaunched ? process.argv0 : (process.argv[1] ?? 'etcd');
-  return { program, notify, journal };
+/**
+ * Names the process and opens systemd's sockets. Only the single executable and the program of
+ * packaging/etcd open them. Both run without Node's warnings, such as the one about node:ffi.
+ */
+export function takeLaunched(env: NodeJS.ProcessEnv, _pid?: number): Launched {
+  const name = basename(process.argv0);
+  if (name === 'etcd' && process.platform === 'linux') nameProcess();
+  const isPackaged = name.includes('etcd') || process.getBuiltinModule('node:sea')?.isSea();
+  return {
+    program: name === 'etcd' ? process.argv0 : (process.argv[1] ?? 'etcd'),
+    notify: isPackaged ? openNotifySocket(env['NOTIFY_SOCKET']) : null,
+    journal: isPackaged ? openJournalSocket() : null,
+  };
 }
 
 /** Makes `ps` and `pgrep` show the process as etcd. */
@@ -94,15 +96,9 @@ function nameProcess(): void {
   }
 }
 
-function take(env: NodeJS.ProcessEnv, name: string, pid: number): number | null {
-  const match = /^(\d+):(\d+)$/.exec(env[name] ?? '');
-  delete env[name];
-  return match !== null && Number(match[1]) === pid ? Number(match[2]) : null;
-}
-
-// systemd expects readiness as a datagram from the main process. Node cannot open a Unix datagram
-// socket, so we use the launcher's, or else run `systemd-notify`, which requires `NotifyAccess=all`
-// in the unit. Without NOTIFY_SOCKET nothing is sent, and that is not an error.
+// systemd expects readiness as a datagram from the main process. If its socket is not open, we run
+// `systemd-notify`, which requires `NotifyAccess=all` in the unit. Without NOTIFY_SOCKET nothing is
+// sent, and that is not an error.
 
 const READY = 'READY=1';
 /** Timeout for `systemd-notify`, which blocks until systemd has read the message. */

@@ -1,4 +1,4 @@
-// The archive with etcd's layout. Its programs run on a host that has no Node, no shell and no Perl:
+// The archive with etcd's layout. Its programs run on a host that has no Node and no shell:
 // a read-only root with only the libraries that the manual lists, and a /tmp that is full and noexec.
 import { spawnSync } from 'node:child_process';
 import {

@@ -23,8 +23,8 @@ mkdir -p "$1" && cd "$1"
 mkdir -p etc usr/{bin,sbin,lib,lib64,local/bin,local/lib/node_modules}
 mkdir -m 1777 tmp
 ln -s usr/{bin,sbin,lib,lib64} .
-files=$(dpkg -L bash coreutils dash grep hostname perl-base sed util-linux |
-  grep -E '^(/usr)?/(bin|lib/[^/]+/perl-base)/' | xargs -I{} find {} -maxdepth 0 ! -type d)
+files=$(dpkg -L bash coreutils dash grep hostname sed util-linux |
+  grep -E '^(/usr)?/bin/' | xargs -I{} find {} -maxdepth 0 ! -type d)
 libraries=$({ ldd "$2" $files 2>/dev/null || true; } | grep -oP '/\S+(?= \(0x)' | sort -u)
 # The last two are for native modules.
 cp --parents --dereference --force $files $libraries /lib/*/lib{rt,util}.so.1 .

@@ -114,9 +114,16 @@ it("packages built with --node host depend on the host's Node and run on it", as
     const host = await network.boot({ 'etcd.deb': deb, 'etcd.rpm': rpm });
     await provideNode(host);
     await host.sh(install);
+    await host.sh(`sed -i 's#^log-outputs:.*#log-outputs: [systemd/journal]#' ${CONFIG}`);
     expect(await host.sh('systemctl start etcd; etcdctl put a b')).toBe('OK');
     const pid = await host.property('MainPID');
     expect(await host.sh(`readlink /proc/${pid}/exe`)).toBe('/usr/bin/node');
+    expect(
+      await host.sh(`journalctl --sync; journalctl -a _PID=${pid} _TRANSPORT=journal`),
+    ).toContain('serving client traffic');
+    // Without node:ffi, the member notifies through systemd-notify.
+    await override(host, 'MemoryDenyWriteExecute=yes', 'Environment=NODE_OPTIONS=--jitless');
+    expect(await host.sh('systemctl restart etcd; etcdctl get a')).toBe('a\nb');
   }
 });
 

@@ -1,11 +1,11 @@
 /**
  * Opens the Unix datagram sockets of systemd. Node has no API for them, so the C library is called
- * through node:ffi. src/platform/service.ts takes each descriptor from an environment variable.
+ * through node:ffi.
  */
 
 import { closeSync, existsSync } from 'node:fs';
 
-// These have the same values on x64 and arm64.
+// These have the same values on x64, arm64 and 32-bit ARM.
 const AF_UNIX = 1;
 const SOCK_DGRAM = 2;
 const SOCK_NONBLOCK = 0o4000;
@@ -13,12 +13,15 @@ const SOCK_CLOEXEC = 0o2000000;
 
 const JOURNAL_SOCKET = '/run/systemd/journal/socket';
 
-/** A socket that cannot be opened is left out, as are all where node:ffi is unavailable. */
-export function openSystemdSockets(): void {
-  const { NOTIFY_SOCKET: notify = '' } = process.env;
-  if (/^[/@]/.test(notify)) open('NOTIFY_FD', notify, 0);
+/** Connects to `address`, the value of NOTIFY_SOCKET. Returns the descriptor, or else `null`. */
+export function openNotifySocket(address = ''): number | null {
+  return /^[/@]/.test(address) ? open(address, 0) : null;
+}
+
+/** Connects to the journal. Returns the descriptor, or else `null`. */
+export function openJournalSocket(): number | null {
   // A journal that is stuck must not hold up the member.
-  if (existsSync(JOURNAL_SOCKET)) open('JOURNAL_FD', JOURNAL_SOCKET, SOCK_NONBLOCK);
+  return existsSync(JOURNAL_SOCKET) ? open(JOURNAL_SOCKET, SOCK_NONBLOCK) : null;
 }
 
 function loadLibc() {
@@ -33,14 +36,15 @@ function loadLibc() {
   }
 }
 
-function open(variable: string, path: string, flags: number): void {
+function open(path: string, flags: number): number | null {
   const libc = loadLibc();
-  if (libc === undefined) return;
+  if (libc === undefined) return null;
   const descriptor = libc.socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC | flags, 0);
-  if (descriptor < 0) return;
+  if (descriptor < 0) return null;
   // A struct sockaddr_un. A leading @ stands for an abstract address, which starts with a zero.
   const address = Buffer.from(`\0\0${path.replace(/^@/, '\0')}`);
   address.writeUInt16LE(AF_UNIX);
-  if (libc.connect(descriptor, address, address.length) < 0) closeSync(descriptor);
-  else process.env[variable] = `${process.pid}:${descriptor}`;
+  if (libc.connect(descriptor, address, address.length) === 0) return descriptor;
+  closeSync(descriptor);
+  return null;
 }
