@@ -274,4 +274,11 @@ export class EmbeddedHost extends Host {
     this.disk.clear();
     this.pause.clear();
   }
+
+  /** Describes whatever now keeps this member from serving as usual. */
+  *outages(): Iterable<string> {
+    if (this.running === null || this.isRefusing) yield `${this.name} was down`;
+    if (this.pause.isPaused) yield `${this.name} was paused`;
+    if (this.disk.hasFault) yield `the disk of ${this.name} had a fault`;
+  }
 }

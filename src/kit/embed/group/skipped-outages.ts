@@ -130,11 +130,7 @@ export class SkippedOutages {
       if (applies) yield `${rule.text} was active`;
     }
     if (leaderOf(this.#group) === undefined) yield 'etcd had no leader';
-    for (const { disk, isRefusing, name, pause, running } of this.#members) {
-      if (running === null || isRefusing) yield `${name} was down`;
-      if (pause.isPaused) yield `${name} was paused`;
-      if (disk.hasFault) yield `the disk of ${name} had a fault`;
-    }
+    for (const member of this.#members) yield* member.outages();
     // The members' own traffic hits every network fault that has an effect on them.
     for (const { hits, rule } of network.faults.active) {
       if (hits > 0 || rule.clientsOf !== undefined) yield "the members' network had a fault";

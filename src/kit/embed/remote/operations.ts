@@ -6,7 +6,8 @@
 import type { Fault } from '../../../base/fault.ts';
 import { ValueError } from '../../../base/value-error.ts';
 import type { CallHold } from '../calls/types.ts';
-import type { ClusterHandle, startCluster } from '../cluster.ts';
+import type { ClusterHandle, LinkFault, startCluster } from '../cluster.ts';
+import type { DiskFault } from '../faults/disk.ts';
 import type { ClientLink } from '../link.ts';
 import type { MemberHandle, startEtcd } from '../member.ts';
 import {
@@ -27,7 +28,6 @@ import {
   CHECKPOINT_OR_ID,
   COUNT,
   DATA,
-  DISK_FAULT,
   DURATION,
   EVENTS,
   EXPIRE_OPTIONS,
@@ -36,7 +36,6 @@ import {
   fields,
   KEY_SCOPE,
   KEYS,
-  LINK_FAULT,
   LINK_OPTIONS,
   NAME,
   OPTIONS,
@@ -80,6 +79,19 @@ export interface Operation {
   /** Converts a result that JSON cannot carry as it is. */
   readonly toJson?: (result: never) => unknown;
 }
+
+const DISK_FAULT = fields({
+  delay: about(DURATION, 'the time added to each sync of the write-ahead log'),
+  error: about(
+    { type: 'string', enum: ['ENOSPC', 'EIO'] },
+    'a full or broken disk; the first failed write stops the member',
+  ),
+} satisfies Record<keyof DiskFault, Schema>);
+
+const LINK_FAULT = fields({
+  delay: about(DURATION, 'the delay of each message'),
+  loss: about({ type: 'number', minimum: 0, maximum: 1 }, 'the fraction of messages to drop'),
+} satisfies Record<keyof LinkFault, Schema>);
 
 const advance = { summary: 'Advance manual time', params: { duration: DURATION } } as const;
 const expireLeases = {

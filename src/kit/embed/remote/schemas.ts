@@ -4,8 +4,6 @@ import type { WatchEvent } from '../../../client/watch/events.ts';
 import { BEHAVIORS } from '../../../config/behavior.ts';
 import { textOrBase64 } from '../../../config/key-file.ts';
 import { ORDER_SEED_MAX } from '../../../config/order-seed.ts';
-import type { LinkFault } from '../cluster.ts';
-import type { DiskFault } from '../faults/disk.ts';
 import type { ExpireOptions } from '../leases/expiry.ts';
 import { type EtcdOptions, VERDICTS } from '../options.ts';
 
@@ -193,19 +191,6 @@ export const EXPIRED_LEASES: Schema = {
     keys: about(TEXTS, 'the keys that were deleted with it'),
   }),
 };
-
-export const DISK_FAULT = fields({
-  delay: about(DURATION, 'the time added to each sync of the write-ahead log'),
-  error: about(
-    { type: 'string', enum: ['ENOSPC', 'EIO'] },
-    'a full or broken disk; the first failed write stops the member',
-  ),
-} satisfies Record<keyof DiskFault, Schema>);
-
-export const LINK_FAULT = fields({
-  delay: about(DURATION, 'the delay of each message'),
-  loss: about({ type: 'number', minimum: 0, maximum: 1 }, 'the fraction of messages to drop'),
-} satisfies Record<keyof LinkFault, Schema>);
 
 export const EVENTS: Schema = {
   type: 'array',
