@@ -229,8 +229,8 @@ function directoryOf({
   return {
     ...directory,
     async open(onDamage) {
-      const dataDir = await directory.open(onDamage);
-      return { ...dataDir, disk: wrapDisk(dataDir.disk) };
+      const disk = wrapDisk(directory.disk);
+      return { ...(await directory.open(onDamage)), disk };
     },
   };
 }

@@ -76,7 +76,7 @@ export interface Launched {
  * Names the process and opens systemd's sockets. Only the single executable and the program of
  * packaging/etcd open them. Both run without Node's warnings, such as the one about node:ffi.
  */
-export function takeLaunched(env: NodeJS.ProcessEnv, _pid?: number): Launched {
+export function takeLaunched(env: NodeJS.ProcessEnv): Launched {
   const name = basename(process.argv0);
   if (name === 'etcd' && process.platform === 'linux') nameProcess();
   const isPackaged = name.includes('etcd') || process.getBuiltinModule('node:sea')?.isSea();

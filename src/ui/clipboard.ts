@@ -3,7 +3,7 @@
  * and so does the clipboard of Windows.
  */
 
-import { type Bytes, bytesOf, textOf } from './bytes.ts';
+import { type Bytes, textOf } from './bytes.ts';
 
 const EXACT_TYPE = 'application/x-etcd-value';
 
@@ -19,8 +19,9 @@ export function putOnClipboard(event: ClipboardEvent, value: Bytes): void {
   attachBytes(event.clipboardData, value);
 }
 
-export function bytesIn(data: DataTransfer): Bytes {
-  return atob(data.getData(EXACT_TYPE)) || bytesOf(data.getData('text/plain'));
+/** Returns the bytes of a value that this UI has copied, or null for other text. */
+export function exactBytesIn(data: DataTransfer): Bytes | null {
+  return atob(data.getData(EXACT_TYPE)) || null;
 }
 
 /** Returns whether the value was copied. `navigator.clipboard` is missing without TLS. */

@@ -1,7 +1,7 @@
 /** Shows what has happened to a key since its edit began, and offers to save all the same. */
 
-import { useState } from 'preact/hooks';
-import type { Gateway, KeyValue } from './gateway.ts';
+import { useRef, useState } from 'preact/hooks';
+import { type Gateway, isSameVersion, type KeyValue } from './gateway.ts';
 import { Alert, isFirstPress } from './parts.tsx';
 import { type Action, useQuery } from './query.tsx';
 import { Difference } from './value.tsx';
@@ -21,33 +21,39 @@ export function Conflict(props: ConflictProps) {
   const { seen, current, action, onSave } = props;
   // Only the user moves on to a later version, so that Overwrite erases nothing unseen.
   const [shown, setShown] = useState(current);
+  const banner = useRef<HTMLElement>(null);
   const showLatest = (): void => {
     setShown(current);
     action.clearError();
+    banner.current?.focus();
   };
   if (current === null) return <Deleted {...props} />;
+  const isLatest = isSameVersion(shown, current);
   return (
     // The editor's own write arrives here too, before its response.
-    <section class="conflict" aria-label="Conflict" hidden={action.isBusy}>
-      <Alert text={changeText(seen, shown)} />
+    <section
+      class="conflict"
+      aria-label="Conflict"
+      hidden={action.isBusy}
+      ref={banner}
+      tabIndex={-1}
+    >
+      <Alert text={isLatest ? changeText(seen, shown) : 'The key has changed again.'} />
+      {!isLatest && (
+        <button type="button" onClick={showLatest}>
+          Show the latest change
+        </button>
+      )}
       {shown !== null && (
         <>
           <Difference key={shown.revision} before={seen?.value ?? null} after={shown.value} />
           <button
             type="button"
             class="danger"
-            disabled={shown.revision !== current.revision}
+            disabled={!isLatest}
             onClick={(event) => isFirstPress(event) && onSave(shown, 0)}
           >
             Overwrite
-          </button>
-        </>
-      )}
-      {shown?.revision !== current.revision && (
-        <>
-          <Alert text="The key has changed again since then." />
-          <button type="button" onClick={showLatest}>
-            Show the latest change
           </button>
         </>
       )}

@@ -4,12 +4,12 @@ import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { Bytes } from './bytes.ts';
 import { Conflict, TtlField } from './conflict.tsx';
 import { dropDraft, mayLeave, useDraft } from './draft.ts';
-import type { Gateway, KeyValue } from './gateway.ts';
+import { type Gateway, isSameVersion, type KeyValue } from './gateway.ts';
 import { indented } from './json.ts';
 import { BASE64 } from './notation.ts';
 import { Alert } from './parts.tsx';
 import { useAction } from './query.tsx';
-import { draftOf, useEditing, ValueField } from './value-field.tsx';
+import { type Draft, draftOf, useEditing, ValueField } from './value-field.tsx';
 
 interface EditorProps {
   readonly gateway: Gateway;
@@ -48,11 +48,16 @@ export function Editor({ gateway, path, current, deleted, focusCount, onDone }: 
   const cancel = (): void => {
     if (!isBusy && mayLeave()) onDone(false);
   };
+  const [rewrites, setRewrites] = useState(0);
+  const rewrite = (next: Draft): void => {
+    editing.replace(next);
+    setRewrites(rewrites + 1);
+  };
   const convert = (): void =>
     run(async () => {
       const next = draftOf(notation.read(text), notation === BASE64 ? undefined : BASE64);
       if (next.notation === notation) throw new Error('the value is not text');
-      editing.replace(next);
+      rewrite(next);
     });
   const pretty = useMemo(() => (notation === BASE64 ? null : indented(text)), [notation, text]);
   return (
@@ -68,9 +73,10 @@ export function Editor({ gateway, path, current, deleted, focusCount, onDone }: 
           if (key === 'Enter' && (ctrlKey || metaKey)) form.current?.requestSubmit();
         }}
       >
-        <ValueField editing={editing} isReadOnly={isBusy} focusCount={focusCount} />
+        <ValueField editing={editing} isReadOnly={isBusy} focusCount={focusCount + rewrites} />
         {seen === null && <TtlField ttl={ttl} onInput={setTtl} />}
-        <fieldset class="buttons" disabled={isBusy}>
+        {/* A disabled button would lose the focus, and the next Tab could then reach Overwrite. */}
+        <fieldset class="buttons" aria-busy={isBusy}>
           <button type="submit" class="main" title="Ctrl+Enter">
             {isBusy ? 'Saving…' : 'Save'}
           </button>
@@ -81,7 +87,11 @@ export function Editor({ gateway, path, current, deleted, focusCount, onDone }: 
             base64
           </button>
           {pretty !== null && pretty !== text && (
-            <button type="button" onClick={() => editing.replace({ notation, text: pretty })}>
+            <button
+              type="button"
+              disabled={isBusy}
+              onClick={() => rewrite({ notation, text: pretty })}
+            >
               Indent
             </button>
           )}
@@ -89,7 +99,7 @@ export function Editor({ gateway, path, current, deleted, focusCount, onDone }: 
       </form>
       {/* Whatever appears later follows Save, so that it never gets a click or key meant for Save. */}
       <Alert text={action.errorText} isScrolledTo />
-      {current?.revision !== seen?.revision && (
+      {!isSameVersion(current, seen) && (
         <Conflict {...{ gateway, seen, current, deleted, action }} onSave={save} />
       )}
     </div>

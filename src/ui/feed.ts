@@ -114,11 +114,11 @@ export class Feed {
 }
 
 function limited(entries: readonly Entry[]): readonly Entry[] {
-  let [changes, gaps, notes] = [0, 0, 0];
+  const count = { changes: 0, gaps: 0, notes: 0 };
   return entries.filter(({ kind }) => {
-    if (kind === 'gap') return ++gaps <= NOTES_MAX;
-    if (kind === 'note') return changes < CHANGES_MAX && ++notes <= NOTES_MAX;
-    return ++changes <= CHANGES_MAX;
+    if (kind === 'gap') return ++count.gaps <= NOTES_MAX;
+    if (kind === 'note') return count.changes < CHANGES_MAX && ++count.notes <= NOTES_MAX;
+    return ++count.changes <= CHANGES_MAX;
   });
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { type Bytes, EVERYTHING, merged, only, type Span } from './bytes.ts';
-import { Code, failWrite, GatewayError, nullIf } from './failure.ts';
+import { Code, failWrite, GatewayError, NOT_FOR_LEARNER, nullIf, textOfError } from './failure.ts';
 import { type Metrics, metricsOf } from './metrics.ts';
 import type { Responses, WatchResponse, WireEvent, WireKeyValue } from './wire.ts';
 
@@ -12,6 +12,9 @@ const CALL_MS_MAX = 15_000;
 const STORAGE_KEY = 'etcd user';
 /** An open watch asks for its revision this often, which also keeps a proxy from closing it. */
 const PROGRESS_EVERY_MS = 5000;
+const CUT_OFF = 'the watch was on a member that is cut off; reconnecting';
+/** Limit: how often a call is sent that a learner behind a load balancer has refused. */
+const ATTEMPTS_MAX = 5;
 /** With this query, a WebSocket ignores cookies, and a learner serves a login and the members. */
 const AS_WEB_UI = '?web-ui';
 
@@ -26,6 +29,11 @@ export interface KeyValue {
   readonly version: number;
   /** The lease ID, or '0' for none. */
   readonly lease: string;
+}
+
+/** The revision alone does not tell, because a replaced store uses the same revisions again. */
+export function isSameVersion(a: KeyValue | null, b: KeyValue | null): boolean {
+  return a?.revision === b?.revision && a?.value === b?.value && a?.lease === b?.lease;
 }
 
 export interface Lookup {
@@ -78,6 +86,8 @@ export class Gateway {
   #certificateUser: string | null = null;
   /** A lease that `create` has asked for, and to which it may not have attached its key. */
   #spareLease: string | null = null;
+  /** The members that the others cannot reach. A watch on one of them would fall silent. */
+  cutOffIds: ReadonlySet<string> = new Set();
   onLoggedOut: (cause: Logout) => void = () => undefined;
 
   constructor() {
@@ -213,13 +223,19 @@ export class Gateway {
   /** Replaces the value and keeps the lease. Fails if the key is no longer as `seen`. */
   update(seen: KeyValue, value: Bytes): Promise<void> {
     const put = { key: btoa(seen.key), value: btoa(value), ignore_lease: true };
-    return this.#ifUnmodified(seen, { request_put: put }, 'not saved: the key was modified');
+    return this.#ifAsSeen(seen, { request_put: put }, 'not saved: the key was modified or deleted');
   }
 
   /** Deletes the key. Fails if it is no longer as `seen`. */
   remove(seen: KeyValue): Promise<void> {
     const request = { request_delete_range: { key: btoa(seen.key) } };
-    return this.#ifUnmodified(seen, request, 'not deleted: the key was modified');
+    return this.#ifAsSeen(seen, request, 'not deleted: the key was modified');
+  }
+
+  /** The value is compared here, because the transaction could become too large with it. */
+  async #ifAsSeen(seen: KeyValue, request: object, conflict: string): Promise<void> {
+    if (!isSameVersion((await this.get(seen.key)).found, seen)) throw new Error(conflict);
+    await this.#ifUnmodified(seen, request, conflict);
   }
 
   async #ifUnmodified(
@@ -270,24 +286,28 @@ export class Gateway {
     const close = (): void => socket.close();
     signal.addEventListener('abort', close);
     let timer = window.setTimeout(close, CALL_MS_MAX);
-    const askLater = (): void => {
-      window.clearTimeout(timer);
-      timer = window.setTimeout(() => {
-        socket.send(JSON.stringify({ progress_request: {} }));
-        askLater();
-      }, PROGRESS_EVERY_MS);
-    };
     const request = { key: btoa(span.from), range_end: btoa(span.to), start_revision: from };
     socket.onopen = () => socket.send(JSON.stringify({ create_request: request }));
     return new Promise<number>((resolve, reject) => {
+      const checkLater = (memberId: string): void => {
+        window.clearTimeout(timer);
+        timer = window.setTimeout(() => {
+          if (this.cutOffIds.has(memberId)) return reject(new Error(CUT_OFF));
+          socket.send(JSON.stringify({ progress_request: {} }));
+          checkLater(memberId);
+        }, PROGRESS_EVERY_MS);
+      };
       socket.onclose = () => reject(new Error('no connection to the member'));
       socket.onmessage = ({ data }) => {
-        askLater();
         const { result, error }: WatchResponse = JSON.parse(data);
-        if (result?.compact_revision !== undefined) resolve(Number(result.compact_revision));
-        else if (result === undefined || result.canceled) {
-          reject(this.#failure(watchErrorOf(result?.cancel_reason ?? error?.message), token));
-        } else if (result.created) listener.created?.(Number(result.header.revision));
+        if (result?.compact_revision !== undefined) return resolve(Number(result.compact_revision));
+        if (result === undefined || result.canceled) {
+          return reject(
+            this.#failure(watchErrorOf(result?.cancel_reason ?? error?.message), token),
+          );
+        }
+        checkLater(result.header.member_id);
+        if (result.created) listener.created?.(Number(result.header.revision));
         else if (result.events !== undefined) listener.changes(result.events.map(changeOf));
         else listener.progress?.(Number(result.header.revision));
       };
@@ -307,8 +327,18 @@ export class Gateway {
     request: object = {},
     query = '',
   ): Promise<Responses[M]> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await this.#post(method + query, request);
+      } catch (error) {
+        if (textOfError(error) !== NOT_FOR_LEARNER || attempt === ATTEMPTS_MAX) throw error;
+      }
+    }
+  }
+
+  async #post<T>(path: string, request: object): Promise<T> {
     const token = this.#token;
-    const response = await fetch(new URL(`../v3/${method}${query}`, document.baseURI), {
+    const response = await fetch(new URL(`../v3/${path}`, document.baseURI), {
       method: 'POST',
       body: JSON.stringify(request),
       headers: token === null ? {} : { authorization: token },

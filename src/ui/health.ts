@@ -66,7 +66,9 @@ export function useHealth(gateway: Gateway): Health {
     const latest = sole ? { memberId: sole.id, peers: new Set<string>() } : await gateway.metrics();
     const best = bestReport(members, latest, reports.current);
     reports.current = [...reports.current, latest].slice(-RECENT);
-    return { members: reached(members, best), reporterId: best.memberId };
+    const all = reached(members, best);
+    gateway.cutOffIds = new Set(all.filter(({ isReachable }) => !isReachable).map(({ id }) => id));
+    return { members: all, reporterId: best.memberId };
   };
   // The queries are separate, because a confirmation hangs while there is no quorum.
   const sampling = useQuery(sample, gateway, STATUS_EVERY_MS);

@@ -96,6 +96,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
         </span>
         {current !== null && (
           <ConfirmButton
+            key={view}
             subject={current}
             question={question}
             action={deletion}

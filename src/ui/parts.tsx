@@ -100,6 +100,7 @@ export function ConfirmButton<T>(props: ConfirmButtonProps<T>) {
   return (
     <fieldset
       class="sure"
+      tabIndex={-1}
       aria-label={question(asked)}
       disabled={action.isBusy}
       onKeyDown={({ key }) => key === 'Escape' && setAsked(null)}

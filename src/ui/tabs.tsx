@@ -55,7 +55,7 @@ export function Tabs({ gateway, needsLogin }: TabsProps) {
         )}
       </header>
       {servers.length > 1 && (
-        <p class="notice">Several members serve this address: {namesOf(servers)}.</p>
+        <p class="notice">Several members have responded at this address: {namesOf(servers)}.</p>
       )}
       {status?.alarms.map((text) => (
         <p class="alarm" role="alert">

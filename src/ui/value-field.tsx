@@ -1,9 +1,10 @@
 /** The editor's text field. Copy, paste and undo keep the value's bytes. */
 
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import type { Bytes } from './bytes.ts';
-import { attachBytes, bytesIn, putOnClipboard } from './clipboard.ts';
+import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { type Bytes, bytesOf } from './bytes.ts';
+import { attachBytes, exactBytesIn, putOnClipboard } from './clipboard.ts';
 import { BASE64, type Notation, notationOf } from './notation.ts';
+import { Page } from './query.tsx';
 
 /** Limit: the number of replacements that can be undone. */
 const STEPS_MAX = 20;
@@ -39,6 +40,9 @@ export function useEditing(first: Draft): Editing {
     draft,
     type: (text) => setDraft({ ...draft, text }),
     replace(next) {
+      // The browser forgets what was typed before, so that becomes one step.
+      const untyped = steps.undo.at(-1)?.from ?? first;
+      if (untyped.text !== draft.text) steps.undo.push({ from: draft, to: untyped });
       steps.undo = [...steps.undo, { from: next, to: draft }].slice(-STEPS_MAX);
       steps.redo = [];
       setDraft(next);
@@ -64,9 +68,10 @@ interface ValueFieldProps {
 export function ValueField({ editing, isReadOnly, focusCount }: ValueFieldProps) {
   const { notation, text } = editing.draft;
   const area = useRef<HTMLTextAreaElement>(null);
+  const { isSuspended } = useContext(Page);
   useLayoutEffect(() => {
     if (focusCount > 0) area.current?.focus();
-  }, [focusCount]);
+  }, [focusCount, isSuspended]);
   /** Returns the selected bytes. Base64 is plain text, and a part of it may not be decodable. */
   const selection = (): Bytes =>
     notation === BASE64
@@ -79,17 +84,25 @@ export function ValueField({ editing, isReadOnly, focusCount }: ValueFieldProps)
     if (event.type === 'cut') document.execCommand('delete');
   };
   /** Inserts bytes that the textarea or the notation would change, and picks a notation for them. */
-  const insert = (event: Event, data: DataTransfer | null): void => {
-    if (area.current === null || data === null || notation === BASE64 || isReadOnly) return;
-    const given = bytesIn(data);
-    if (notation.read(data.getData('text/plain').replace(/\r\n?/g, '\n')) === given) return;
+  const insert = (event: Event, data: DataTransfer | null, place?: number): void => {
+    if (area.current === null || data === null || isReadOnly) return;
+    const plain = data.getData('text/plain');
+    const exact = exactBytesIn(data);
+    const given = exact ?? bytesOf(plain);
+    const isKept =
+      notation === BASE64 ? exact === null : notation.read(plain.replace(/\r\n?/g, '\n')) === given;
+    if (isKept) return;
     event.preventDefault();
-    const head = notation.read(text.slice(0, area.current.selectionStart)) + given;
-    const next = draftOf(head + notation.read(text.slice(area.current.selectionEnd)));
-    const caret = next.notation.write(head).length;
+    const before = text.slice(0, place ?? area.current.selectionStart);
+    const after = text.slice(place ?? area.current.selectionEnd);
+    const [next, caret] = spliced(notation, before, given, after);
     area.current.value = next.text;
     area.current.setSelectionRange(caret, caret);
     editing.replace(next);
+  };
+  const onDrop = (event: DragEvent): void => {
+    const place = document.caretPositionFromPoint(event.clientX, event.clientY)?.offset;
+    insert(event, event.dataTransfer, place ?? text.length);
   };
   const onKeyDown = (event: KeyboardEvent): void => {
     const key = event.ctrlKey || event.metaKey ? event.key.toLowerCase() : '';
@@ -112,8 +125,20 @@ export function ValueField({ editing, isReadOnly, focusCount }: ValueFieldProps)
         onCut={onCopy}
         onDragStart={({ dataTransfer }) => attachBytes(dataTransfer, selection())}
         onPaste={(event) => insert(event, event.clipboardData)}
-        onDrop={(event) => insert(event, event.dataTransfer)}
+        onDrop={onDrop}
       />
     </label>
   );
+}
+
+/** Puts bytes between two texts of a notation. Returns the draft, and the place after the bytes. */
+function spliced(notation: Notation, before: string, given: Bytes, after: string): [Draft, number] {
+  // A part of a base64 text may not be decodable.
+  if (notation === BASE64 && before + after !== '') {
+    const head = before + btoa(given);
+    return [{ notation, text: head + after }, head.length];
+  }
+  const head = notation.read(before) + given;
+  const next = draftOf(head + notation.read(after));
+  return [next, next.notation.write(head).length];
 }

@@ -1,10 +1,13 @@
 /** The watch view: a live list of events, newest first. It keeps watching under other tabs. */
 
-import { useMemo, useState } from 'preact/hooks';
+import { useMemo, useRef, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, shown, spanOf, textOf, within } from './bytes.ts';
 import { CHANGES_MAX, type Entry, Feed, type Snapshot } from './feed.ts';
 import type { Gateway } from './gateway.ts';
 import { type Ask, Progress, useQuery } from './query.tsx';
+
+/** Limit: the number of prefixes whose changes are kept. */
+const FEEDS_MAX = 5;
 
 interface WatchViewProps {
   readonly gateway: Gateway;
@@ -37,10 +40,21 @@ function followAll(feed: Feed, spans: readonly Span[] | null): Ask<Snapshot | nu
   };
 }
 
+/** Returns the feed of a prefix. A recent one continues, so that Back and Forward lose nothing. */
+function useFeed(gateway: Gateway, prefix: Bytes): Feed {
+  const recent = useRef<readonly { prefix: Bytes; feed: Feed }[]>([]);
+  return useMemo(() => {
+    const used = recent.current.filter(({ feed }) => feed.snapshot.entries.length > 0);
+    const chosen = used.find((one) => one.prefix === prefix) ?? { prefix, feed: new Feed(gateway) };
+    recent.current = [chosen, ...used.filter((one) => one !== chosen)].slice(0, FEEDS_MAX);
+    return chosen.feed;
+  }, [prefix]);
+}
+
 export function WatchView({ gateway, isShown, prefix, onPrefix, onSelect }: WatchViewProps) {
   const readable = useQuery(() => gateway.readable(), gateway);
   const spans = readable.data && within(readable.data, spanOf(prefix));
-  const feed = useMemo(() => new Feed(gateway), [prefix]);
+  const feed = useFeed(gateway, prefix);
   const query = useQuery(followAll(feed, spans), JSON.stringify([prefix, spans]));
   const [isPaused, setPaused] = useState(false);
   const latest = query.data ?? feed.snapshot;

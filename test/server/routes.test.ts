@@ -27,6 +27,8 @@ const ROWS: readonly (readonly [string, Partial<Record<Port, number>>, string?])
   ['POST /v3/kv/range', { client: 400 }, RANGE],
   ['POST /v3beta/kv/put', { client: 400 }, RANGE],
   ['POST /v3alpha/kv/deleterange', { client: 400 }, RANGE],
+  ['POST /v3/cluster/member/list?web-ui', { client: 400 }, '{}'],
+  ['POST /v3/auth/authenticate?web-ui', { client: 400 }, '{"name":"root"}'],
   ['GET /v3', { client: 307 }],
   ['GET /v2/keys?recursive=true', { client: 200 }],
   ['GET /v2/machines', { client: 200 }],

@@ -1,6 +1,6 @@
 // The web UI changes only what the user saw and meant. Each test checks the store itself.
 import type { Page, Route } from 'playwright-core';
-import { afterAll, afterEach, expect, it } from 'vitest';
+import { afterAll, afterEach, expect, it, onTestFinished } from 'vitest';
 import { connect } from '../../src/client/client.ts';
 import { button, launch, PHONE, show } from './browser.ts';
 
@@ -166,6 +166,8 @@ it.each([
       } else {
         await page.keyboard.press('Tab');
         await page.keyboard.press('Enter');
+        await page.getByText('not saved').waitFor();
+        await page.locator('button.main:focus').waitFor();
       }
       await page.getByText('not saved: the key was modified').waitFor();
       expect(await client.get('k')).toBe(left);
@@ -234,10 +236,52 @@ it('Undo and Redo restore the line breaks that a paste has changed, and the text
     await expect.poll(shownAs).toEqual(expected);
   }
   await button(page, 'Indent').click();
-  await editor(page).press('Control+Z');
+  await page.locator('textarea:focus').waitFor();
+  await page.keyboard.press('Control+Z');
   await button(page, 'Save').click();
   await expect.poll(async () => (await client.find('k'))?.version).toBe(2);
   await expectStored('k', '[1,\r\n2]');
+});
+
+it('an old value that is copied in History replaces a binary one exactly', async () => {
+  const { revision } = await client.put('k', 'disabled');
+  await client.put('k', Buffer.from([0, 1, 0xff]));
+  const page = await shown.open('keys/k');
+  await button(page, 'History').click();
+  await page.getByRole('button', { name: `revision ${revision} ` }).click();
+  for (const name of ['Contents', 'Copy', 'Edit']) await button(page, name).click();
+  for (const key of ['A', 'V', 'Enter']) await editor(page).press(`Control+${key}`);
+  await expectStored('k', 'disabled');
+});
+
+it('dropped text with CRLF lands where it is dropped, and replaces no selection', async () => {
+  await client.put('k', 'first\nlast');
+  const page = await edit('k');
+  await editor(page).press('Control+A');
+  const { x = 0, y = 0 } = (await editor(page).boundingBox()) ?? {};
+  const data = { items: [{ mimeType: 'text/plain', data: 'X\r\nY' }], dragOperationsMask: 1 };
+  const browserInput = await page.context().newCDPSession(page);
+  for (const type of ['dragEnter', 'dragOver', 'drop'] as const) {
+    await browserInput.send('Input.dispatchDragEvent', { type, x: x + 300, y: y + 200, data });
+  }
+  await page.getByText('is a carriage return').waitFor();
+  await button(page, 'Save').click();
+  await expectStored('k', 'first\nlastX\r\nY');
+});
+
+it('Save fails if a new store has another value at the same revision', async () => {
+  const own = await show(browser);
+  onTestFinished(() => own.close());
+  const first = await own.client.put('k', 'old');
+  const page = await own.open('keys/k');
+  await button(page, 'Edit').click();
+  await editor(page).fill('mine');
+  await own.replace();
+  expect((await own.client.put('k', 'new')).revision).toBe(first.revision);
+  await page.getByLabel('Conflict').waitFor();
+  await button(page, 'Save').click();
+  await page.getByText('not saved').waitFor();
+  expect(await own.client.get('k')).toBe('new');
 });
 
 it('the error of a failed Delete or Save goes away when the user carries on', async () => {

@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Page, WebSocket } from 'playwright-core';
+import type { Page, Route, WebSocket } from 'playwright-core';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
@@ -68,7 +68,7 @@ it('behind a load balancer, the web UI reports the health of the cluster, and na
   const page = await newPage();
   await page.goto(`${await haproxy(cluster.clientUrls)}/ui/#cluster`);
   await expectLasting(page, ['healthy', ['1 failure is tolerated.'], []]);
-  await page.getByText('Several members serve this address: m1, m2, m3.').waitFor();
+  await page.getByText('Several members have responded at this address: m1, m2, m3.').waitFor();
   expect(await page.getByText('(this one)').count()).toBe(0);
 
   const { name } = await cluster.follower();
@@ -107,6 +107,47 @@ it("behind a load balancer, one member's counters are not taken for another's re
     .toEqual(['Requests per second on m1', 'Requests per second on m2']);
   expect(await page.locator('.facts div', { hasText: 'Put' }).count()).toBe(0);
   await page.unrouteAll({ behavior: 'wait' });
+});
+
+it('behind a load balancer, an open key leaves a member that is cut off', async () => {
+  await using cluster = await built.startCluster(3, {
+    extUi: true,
+    electionTimeout: 5000,
+    seed: { k: 'first' },
+  });
+  const [leader, follower] = [await cluster.leader(), await cluster.follower()];
+  // Only the second watch has a cookie, and goes to the leader, as do all other requests.
+  const url = await haproxy(
+    cluster.clientUrls,
+    `use-server ${follower.name} if { path /v3/watch } !{ req.cook(again) -m found }`,
+    `use-server ${leader.name} if TRUE`,
+  );
+  const page = await newPage();
+  const created = Promise.withResolvers();
+  page.on('websocket', (socket) => socket.on('framereceived', created.resolve));
+  await page.goto(`${url}/ui/#keys/k`);
+  await created.promise;
+  await page.context().addCookies([{ name: 'again', value: '1', url }]);
+  cluster.isolate(follower.name);
+  await leader.client.put('k', 'second');
+  await page.locator('.value', { hasText: 'second' }).waitFor({ timeout: 90_000 });
+});
+
+it('a call that a learner behind the load balancer has refused is sent again', async () => {
+  await using cluster = await built.startCluster(1, { extUi: true, seed: { k: 'first' } });
+  const learner = await cluster.addMember({ isLearner: true });
+  const page = await newPage();
+  await page.goto(`${cluster.clientUrls[0]}/ui/#keys/k`);
+  await page.getByRole('button', { name: 'Edit' }).click();
+  await page.locator('textarea').fill('second');
+  const toLearner = async (route: Route): Promise<void> => {
+    const response = await route.fetch({ url: `${learner.clientUrls[0]}/v3/kv/txn`, headers: {} });
+    expect(await response.text()).toContain('not supported for learner');
+    await route.fulfill({ response });
+  };
+  await page.route('**/kv/txn', toLearner, { times: 2 });
+  await page.keyboard.press('Control+Enter');
+  await expect.poll(() => cluster.member('m1').client.get('k')).toBe('second');
 });
 
 it("an idle watch outlasts the proxy's timeout, and its revision keeps up with compactions", async () => {

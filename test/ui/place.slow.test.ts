@@ -34,6 +34,10 @@ it('the watch goes on under other tabs, and its prefix is in the address', async
   await page.getByRole('link', { name: 'leases' }).click();
   await page.getByRole('link', { name: 'watch' }).click();
   await expectRows(page, ['app/é2', 'app/é1']);
+  await page.goto(`${shown.url}/ui/#watch`);
+  await watching(page);
+  await page.goBack();
+  await expectRows(page, ['app/é2', 'app/é1']);
   await page.reload();
   await watching(page);
   expect(await prefixOf(page).inputValue()).toBe('app/é');

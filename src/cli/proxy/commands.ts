@@ -84,7 +84,7 @@ type Start = (call: Call, log: Log) => Promise<RunningProxy>;
 function command(name: string, short: string, own: readonly Flag[], start: Start): Command {
   const run = async (call: Call): Promise<void> => {
     prepareForSignals();
-    const { notify } = takeLaunched(process.env, process.pid);
+    const { notify } = takeLaunched(process.env);
     const level = call.isGiven('debug') && call.isSet('debug') ? 'debug' : 'info';
     const log = createLog({ level, format: 'json', outputs: ['default'] });
     const proxy = await start(call, log).catch((error: Error) => {
