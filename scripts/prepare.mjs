@@ -43,11 +43,8 @@ function prepareGlobalClone() {
   npm('install --install-links --ignore-scripts .');
 }
 
-// npm 10 runs this hook for `npm pack --ignore-scripts` too.
-if (env.npm_config_ignore_scripts !== 'true') {
-  const isGlobal = env.npm_config_global === 'true' || env.npm_config_location === 'global';
-  const isTemporaryClone = env._PACOTE_NO_PREPARE_ !== undefined;
-  if (isGlobal && isTemporaryClone) prepareGlobalClone();
-  else if (existsSync('node_modules/rolldown')) npm(`run build --silent ${LOCAL}`);
-  else if (!existsSync('dist')) installAndBuild('.');
-}
+const isGlobal = env.npm_config_global === 'true' || env.npm_config_location === 'global';
+const isTemporaryClone = env._PACOTE_NO_PREPARE_ !== undefined;
+if (isGlobal && isTemporaryClone) prepareGlobalClone();
+else if (existsSync('node_modules/rolldown')) npm(`run build --silent ${LOCAL}`);
+else if (!existsSync('dist')) installAndBuild('.');

@@ -29,11 +29,8 @@ export function restartWithMemorySettings(args: readonly string[]): void {
     /\/(dev|proc\/self)\/fd\//.test(text),
   );
   if (isDone || needsDescriptor) return;
-  const { execve } = process as unknown as {
-    execve(file: string, args: string[], env: NodeJS.ProcessEnv): never;
-  };
   try {
-    execve(process.execPath, [process.argv0, ...args], {
+    process.execve?.(process.execPath, [process.argv0, ...args], {
       ...env,
       ...pool,
       MALLOC_ARENA_MAX: arenas || '1',

@@ -75,7 +75,7 @@ export async function verifyBackup(
   { bytes, digest }: { readonly bytes: number; readonly digest: Buffer },
   pace: Pace,
 ): Promise<void> {
-  const file = await open(path, 'r');
+  await using file = closing(await open(path, 'r'));
   const hash = createHash('sha256');
   const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
   async function* chunks(): AsyncGenerator<Uint8Array> {
@@ -101,8 +101,6 @@ export async function verifyBackup(
     }
   } catch (cause) {
     throw new Error(`verifying ${path}: ${errorMessage(cause)}`, { cause });
-  } finally {
-    await file.close();
   }
 }
 

@@ -4,8 +4,8 @@
  *
  * A member has two layers. This file has what lasts as long as the member: the lock on its data
  * directory, its listeners, its metrics and its supervisor. `components.ts` has what depends on the
- * data: the backend, Raft, the client API and the background tasks. Those make up an *incarnation*,
- * which the supervisor replaces if the backend has to be rebuilt.
+ * data: the backend, Raft, the client API and the background tasks. `incarnation.ts` starts and
+ * stops those together, and the supervisor begins a new incarnation if the backend is rebuilt.
  */
 
 import { errorMessage, rethrowFirst } from '../base/errors.ts';
@@ -31,7 +31,7 @@ interface AssemblyOptions {
    * bootstrapped".
    */
   readonly bootstrapsTogether: boolean;
-  /** Aborting this controller cancels startup. Closing the member also aborts it. */
+  /** Aborting this controller cancels startup. The supervisor aborts it when it closes. */
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning: (member: AssembledMember) => void;
@@ -42,42 +42,47 @@ interface AssemblyOptions {
 }
 
 /**
- * Starts a member, and resolves when it serves clients. Each release stands below its acquisition,
- * so the member stops in the reverse order of these lines. A failed start releases everything too.
+ * Starts a member, and resolves when it serves clients.
+ *
+ * It stops in the reverse order, also after a failed start. The supervisor stops the incarnation,
+ * which first drains the clients and hands leadership over. Then the joiner, the metrics and the
+ * listeners close, and the lock goes last.
  */
 export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
   const { config, ports } = options;
   const { log, directory, network, observation } = ports;
   const resources = new MemberResources(config, log);
   const { stack } = resources;
-  // Safety: this place is reserved for the lock, so that it is the last thing to be released.
-  const lock = stack.use(new AsyncDisposableStack());
+  // Safety: this place is reserved for the lock.
+  const releasedLast = stack.use(new AsyncDisposableStack());
   // The caller has opened the listeners and the metrics, and the member owns them from here on.
   stack.defer(() => network.close());
   stack.defer(() => observation.close());
-  let isRunning = false;
+  let servesPeers = false;
   try {
-    // An invalid `--auth-token` must fail the start before anything is created on disk.
+    // An invalid `--auth-token` must fail the start before anything is created on disk. The
+    // providers hold nothing until an incarnation uses them, which then closes them.
     const auth = ports.openAuth();
 
-    const joiner = joinerOf(options);
+    const joiner = createJoiner(options);
     stack.defer(() => joiner?.close());
 
-    const supervisor = supervisorOf(options, auth, joiner);
+    const supervisor = createSupervisor(options, auth, joiner);
     stack.defer(() => supervisor.close(resources.stopMode));
 
     const unlock = await directory.lock();
-    lock.defer(() => unlock?.());
+    releasedLast.defer(() => unlock?.());
 
+    // An earlier process may have been stopped while it replaced this member in its cluster.
     await joiner?.resume();
     const member = memberOf(supervisor, ports, resources);
     await supervisor.start(() => {
-      isRunning = true;
+      servesPeers = true;
       options.onRunning(member);
     });
     return member;
   } catch (error) {
-    if (!isRunning) log.error('bootstrap failed', { error: errorMessage(error) });
+    if (!servesPeers) log.error('bootstrap failed', { error: errorMessage(error) });
     await resources.closeAfterFailure();
     throw error;
   }
@@ -130,7 +135,11 @@ function memberOf(
 }
 
 /** Returns the object that carries out `--ext-join`, if that flag is set. */
-function joinerOf({ config, ports, stopping: { signal } }: AssemblyOptions): SelfJoin | undefined {
+function createJoiner({
+  config,
+  ports,
+  stopping: { signal },
+}: AssemblyOptions): SelfJoin | undefined {
   const { clock, random, log, boundary, directory, network, startup, openJoiner } = ports;
   return openJoiner?.({
     config,
@@ -146,7 +155,7 @@ function joinerOf({ config, ports, stopping: { signal } }: AssemblyOptions): Sel
 }
 
 /** Tells the supervisor how to open an incarnation, rebuild the backend and replace the member. */
-function supervisorOf(
+function createSupervisor(
   { config: given, ports, bootstrapsTogether, stopping, onFatal, onRemoved }: AssemblyOptions,
   firstAuth: AuthProviders,
   joiner: SelfJoin | undefined,
@@ -155,7 +164,7 @@ function supervisorOf(
   const { disk, backends } = directory;
   const { signal } = stopping;
   let config = given;
-  let attempts = 0;
+  let unusedAuth: AuthProviders | null = firstAuth;
   return new Supervisor({
     config,
     clock,
@@ -165,7 +174,8 @@ function supervisorOf(
     stopping,
     onFatal,
     async open(hooks) {
-      const auth = attempts++ === 0 ? firstAuth : ports.openAuth();
+      const auth = unusedAuth ?? ports.openAuth();
+      unusedAuth = null;
       const wasForced = given.forceNewCluster && !config.forceNewCluster;
       const setup = {
         config,

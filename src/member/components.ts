@@ -44,41 +44,40 @@ export interface Setup {
 }
 
 /**
- * Opens the components, and puts the release of each on `resources`. They stop in the reverse
- * order, except for the two background readers of the backend.
+ * Opens the components, and puts the release of each on `stack`. They stop in the reverse order,
+ * except that a running backup or scrub is awaited only after the replica has stopped.
  */
 export async function openComponents(
   ports: MemberPorts,
   setup: Setup,
-  resources: AsyncDisposableStack,
+  stack: AsyncDisposableStack,
 ): Promise<Components> {
   const peerClient = ports.network.openPeerClient();
-  resources.defer(() => peerClient.close());
+  stack.defer(() => peerClient.close());
 
   // No callback may refer to `dataDir`. It can hold a key index and WAL entries that were loaded in
   // advance, which would then stay in memory.
   const dataDir = await ports.directory.open(setup.hooks.onDamage);
-  resources.adopt(dataDir.engine, (engine) => engine.close());
-  // A reader may be waiting for the replica. So it is aborted before the replica stops, and awaited
-  // here, after the replica and before the backend.
-  const abortedReaders = resources.use(new AsyncDisposableStack());
+  stack.adopt(dataDir.engine, (engine) => engine.close());
+  // A backup or scrub reads the backend, and may be waiting for the replica, so it ends between them.
+  const awaitedLater = stack.use(new AsyncDisposableStack());
 
   const core = await openCore(ports, setup, peerClient, dataDir);
   const { replica } = core.store;
-  resources.defer(() => replica.close());
-  resources.defer(() => setup.auth.passwords.close());
+  stack.defer(() => replica.close());
+  stack.defer(() => setup.auth.passwords.close());
 
-  const api = apiOf(ports, setup, core);
-  const v2 = v2Of(ports, setup, core, api);
+  const api = openApi(ports, setup, core);
+  const v2 = openV2(ports, setup, core, api);
 
-  const monitors = monitorsOf(ports, setup, core);
-  resources.defer(() => monitors.close());
+  const monitors = openMonitors(ports, setup, core);
+  stack.defer(() => monitors.close());
 
-  const backups = backupsOf(ports, setup, core);
-  resources.defer(() => void abortedReaders.adopt(backups.close(), (closed) => closed));
+  const backups = openBackups(ports, setup, core);
+  stack.defer(() => awaitOn(awaitedLater, backups.close()));
 
-  const scrub = scrubOf(ports, setup, core);
-  resources.defer(() => void abortedReaders.adopt(scrub?.close(), (closed) => closed));
+  const scrub = openScrub(ports, setup, core);
+  stack.defer(() => awaitOn(awaitedLater, scrub?.close()));
 
   await setup.joiner?.opened(replica);
   await untilStopped(
@@ -87,6 +86,12 @@ export async function openComponents(
     () => monitors.begin(replica.restarted),
   );
   return { ...core, api, v2, monitors, backups, scrub };
+}
+
+/** Makes `stack` wait for work that has begun. Until then, its failure does not count as unhandled. */
+function awaitOn(stack: AsyncDisposableStack, work: Promise<void> | undefined): void {
+  work?.catch(() => undefined);
+  stack.defer(() => work);
 }
 
 /** The replicated store and its connections, on which the other components are built. */
@@ -113,7 +118,7 @@ export interface Components extends Core {
   /** The periodic checks of versions, corruption, certificates and files. */
   readonly monitors: Monitors;
   readonly backups: Backups;
-  /** Reads the backend and the WAL to find damage before a client does. It is null in memory. */
+  /** Looks for damage in the backend and the WAL. An in-memory member has none. */
   readonly scrub: Periodic | null;
 }
 
@@ -152,7 +157,7 @@ async function openCore(
     failsOverFast: ports.failsOverFast && allowsFastFailover(config),
     auth: setup.auth,
     v2: v2Backend,
-    start: () => joiner?.start() ?? startOf(ports, setup, peerClient),
+    start: () => joiner?.start() ?? decideStart(ports, setup, peerClient),
     membersAt: (url, ms) => peerClient.members(url, ms),
     isInMemory: ports.directory.backends === null,
     connect(ids, onRemote) {
@@ -215,7 +220,7 @@ function allowsFastFailover(config: Settings): boolean {
 }
 
 /** Decides whether a member without a WAL bootstraps or joins a cluster. */
-function startOf(
+function decideStart(
   { clock, log, network: { resolve } }: MemberPorts,
   { config, bootstrapsTogether, signal }: Setup,
   peers: PeerRequester,
@@ -229,7 +234,7 @@ function startOf(
   );
 }
 
-function apiOf(ports: MemberPorts, { config, auth, hooks }: Setup, core: Core): MemberApi {
+function openApi(ports: MemberPorts, { config, auth, hooks }: Setup, core: Core): MemberApi {
   const { clock, random, yieldToLoop, log, observation, socketClock } = ports;
   const { store, peerClient, clusterVersion, orderPolicy } = core;
   const { replica, size } = store;
@@ -246,7 +251,7 @@ function apiOf(ports: MemberPorts, { config, auth, hooks }: Setup, core: Core): 
     peers: peerClient,
     clusterVersion,
     orderPolicy,
-    // Only the test kit's forks have such a history in memory, and no client has seen more of it.
+    // In memory, only a fork of the test kit looks restored, and no client has seen more of it.
     isRestored: () => ports.directory.backends !== null && replica.isRestored,
     isDamaged: hooks.isDamaged,
     pacesWatches: ports.pacesWatches ?? false,
@@ -255,7 +260,7 @@ function apiOf(ports: MemberPorts, { config, auth, hooks }: Setup, core: Core): 
   return api;
 }
 
-function v2Of(
+function openV2(
   { clock, yieldToLoop, log, boundary }: MemberPorts,
   { config, auth: { passwords } }: Setup,
   { store: { replica }, traffic, peerClient }: Core,
@@ -265,7 +270,7 @@ function v2Of(
   return createV2(deps, peerClient);
 }
 
-function monitorsOf(
+function openMonitors(
   { log, boundary, observation }: MemberPorts,
   { config }: Setup,
   { store, peerClient, clusterVersion }: Core,
@@ -283,7 +288,7 @@ function monitorsOf(
   });
 }
 
-function backupsOf(
+function openBackups(
   { clock, log, directory, observation }: MemberPorts,
   { config, hooks }: Setup,
   { store: { engine, replica } }: Core,
@@ -301,7 +306,7 @@ function backupsOf(
   });
 }
 
-function scrubOf(
+function openScrub(
   { clock, log, directory: { disk }, observation }: MemberPorts,
   { config }: Setup,
   { store: { engine, replica } }: Core,

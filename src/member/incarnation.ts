@@ -35,7 +35,9 @@ export class MemberIncarnation implements Incarnation {
   readonly replica: Replica;
   readonly #ports: MemberPorts;
   readonly #setup: Setup;
-  readonly #resources = new AsyncDisposableStack();
+  /** Releases the components. */
+  readonly #stack: AsyncDisposableStack;
+  /** Compares the keys with those of the peers. It ends when the replica stops. */
   readonly #dataCheck: DataCheck | null;
   readonly #availability: AvailabilityLog;
   readonly #runTasks: (nowMs: number) => void;
@@ -43,21 +45,28 @@ export class MemberIncarnation implements Incarnation {
 
   /** Opens the components and starts Raft. The member then serves its peers, but no clients yet. */
   static async open(ports: MemberPorts, setup: Setup): Promise<MemberIncarnation> {
-    await using resources = new AsyncDisposableStack();
-    const components = await openComponents(ports, setup, resources);
-    const incarnation = new MemberIncarnation(ports, setup, components);
+    await using onFailure = new AsyncDisposableStack();
+    const stack = onFailure.use(new AsyncDisposableStack());
+    const components = await openComponents(ports, setup, stack);
+    const incarnation = new MemberIncarnation(ports, setup, components, stack);
     incarnation.#servePeers();
-    incarnation.#resources.use(resources.move());
+    onFailure.move();
     return incarnation;
   }
 
-  private constructor(ports: MemberPorts, setup: Setup, components: Components) {
+  private constructor(
+    ports: MemberPorts,
+    setup: Setup,
+    components: Components,
+    stack: AsyncDisposableStack,
+  ) {
     const { clock, log, boundary, observation, startup } = ports;
     const { config } = setup;
     const { store, peerClient: peers } = components;
     const { replica } = store;
     this.#ports = ports;
     this.#setup = setup;
+    this.#stack = stack;
     this.components = components;
     this.replica = replica;
     this.#dataCheck = config.extSkipDataCheck
@@ -159,7 +168,7 @@ export class MemberIncarnation implements Incarnation {
   }
 
   #tick(): void {
-    if (!this.#resources.disposed) this.#runTasks(this.#ports.clock.monotonic());
+    if (!this.#stack.disposed) this.#runTasks(this.#ports.clock.monotonic());
   }
 
   /** Returns the work that is done once per heartbeat, in this order. */
@@ -219,8 +228,9 @@ export class MemberIncarnation implements Incarnation {
     const { network, observation, yieldToLoop } = this.#ports;
     const { orderPolicy } = this.components;
     const { replica } = this;
-    await using resources = this.#resources;
-    resources.defer(() => orderPolicy?.end());
+    await using stack = this.#stack;
+    // However the member stops, no timer of `orderPolicy` may outlast it.
+    stack.defer(() => orderPolicy?.end());
     if (how === 'repair') {
       network.suspendClients();
       // Yield to the event loop before the replica is stopped. Damage is reported synchronously
@@ -239,6 +249,7 @@ export class MemberIncarnation implements Incarnation {
       // Synced watchers then still receive the events of all acknowledged writes.
       orderPolicy?.end();
       await network.drain();
+      // If all members stop `together`, none could take over.
       if (how === 'alone') await this.#tryTransferLeadership();
     }
   }

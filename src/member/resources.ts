@@ -23,8 +23,11 @@ export class MemberResources {
   close(stopMode: StopMode = 'alone'): Promise<void> {
     if (this.#closed !== null) return this.#closed;
     this.stopMode = stopMode;
-    this.#closed = this.#release();
-    return this.#closed;
+    // The first release runs at once, and may call this method again.
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#closed = promise;
+    resolve(this.#release());
+    return promise;
   }
 
   /** Like `close`, but only logs a failure, so that it does not hide why the start has failed. */
@@ -34,7 +37,7 @@ export class MemberResources {
     );
   }
 
-  /** As in etcd, these lines are logged after a failed startup too. */
+  /** As in etcd, both messages are also logged after a failed start. */
   async #release(): Promise<void> {
     const fields = closingFields(this.#config);
     this.#log.info('closing etcd server', fields);

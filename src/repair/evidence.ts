@@ -4,6 +4,7 @@
  */
 
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
+import { closing } from '../base/closing.ts';
 import type { Rows } from '../base/ports.ts';
 import type { Index, RowKey } from '../base/types.ts';
 import { type Part, partOf } from '../base/write-sums.ts';
@@ -131,7 +132,7 @@ async function compareStates(
 ): Promise<{ readonly rows: number; readonly gaps: ReadonlySet<Part> }> {
   const { compactRevision } = state.store;
   const gaps = new Set<Part>();
-  const others = new RowCursor(state.rows);
+  await using others = closing(new RowCursor(state.rows));
   const surplus = (key: RowKey): void => {
     if (partOf(key) === null) return;
     // The damaged backend may rightly lack a tombstone at the compacted revision, because older
@@ -141,30 +142,26 @@ async function compareStates(
     throw new Mismatch(`it has ${nameOf(key)}, which the damaged backend does not have`);
   };
   let count = 0;
-  try {
-    for await (const stretch of backend.digestRanges()) {
-      const part = partIn(stretch);
-      if (part !== null && !stretch.isComplete) gaps.add(part);
-      for (const key of await others.skipTo(stretch.from)) surplus(key);
-      for (const row of stretch.rows) {
-        if (partOf(row.key) === null || (!stretch.isComplete && part !== 'keys')) continue;
-        for (const key of await others.skipTo(row.key)) if (stretch.isComplete) surplus(key);
-        const value = await others.take(row.key);
-        const mayBeGone =
-          part === 'keys' &&
-          !(stretch.isComplete && position.isCompacted) &&
-          parseRecordKey(row.key).main <= compactRevision;
-        if (value === null && mayBeGone) continue;
-        compareRow(row, value);
-        count++;
-      }
-      for (const key of await others.skipTo(stretch.to)) if (stretch.isComplete) surplus(key);
-      await pace();
+  for await (const stretch of backend.digestRanges()) {
+    const part = partIn(stretch);
+    if (part !== null && !stretch.isComplete) gaps.add(part);
+    for (const key of await others.skipTo(stretch.from)) surplus(key);
+    for (const row of stretch.rows) {
+      if (partOf(row.key) === null || (!stretch.isComplete && part !== 'keys')) continue;
+      for (const key of await others.skipTo(row.key)) if (stretch.isComplete) surplus(key);
+      const value = await others.take(row.key);
+      const mayBeGone =
+        part === 'keys' &&
+        !(stretch.isComplete && position.isCompacted) &&
+        parseRecordKey(row.key).main <= compactRevision;
+      if (value === null && mayBeGone) continue;
+      compareRow(row, value);
+      count++;
     }
-    for (const key of await others.skipTo('\xff')) surplus(key);
-  } finally {
-    await others.close();
+    for (const key of await others.skipTo(stretch.to)) if (stretch.isComplete) surplus(key);
+    await pace();
   }
+  for (const key of await others.skipTo('\xff')) surplus(key);
   return { rows: count, gaps };
 }
 
@@ -182,20 +179,16 @@ export async function compareRevisions(
   rebuilt: Pick<Rows, 'walk'>,
   { revision, compactRevision }: { readonly revision: number; readonly compactRevision: number },
 ): Promise<number> {
-  const others = new RowCursor(rebuilt, bucketRange(buckets.key));
+  await using others = closing(new RowCursor(rebuilt, bucketRange(buckets.key)));
   let count = 0;
-  try {
-    for await (const row of backend?.rows(bucketRange(buckets.key)) ?? []) {
-      const { main } = parseRecordKey(row.key);
-      if (main > revision) break;
-      await others.skipTo(row.key);
-      const value = await others.take(row.key);
-      if (value === null && main <= compactRevision) continue;
-      compareRow(row, value);
-      if (++count % 1000 === 0) await pace();
-    }
-  } finally {
-    await others.close();
+  for await (const row of backend?.rows(bucketRange(buckets.key)) ?? []) {
+    const { main } = parseRecordKey(row.key);
+    if (main > revision) break;
+    await others.skipTo(row.key);
+    const value = await others.take(row.key);
+    if (value === null && main <= compactRevision) continue;
+    compareRow(row, value);
+    if (++count % 1000 === 0) await pace();
   }
   return count;
 }

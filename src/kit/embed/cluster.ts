@@ -558,8 +558,6 @@ export class ClusterHandle extends StoreHandle implements EtcdCluster {
   }
 
   #handle(host: Host): MemberHandle {
-    const handle = this.#handles.get(host) ?? new MemberHandle(this.group, host);
-    this.#handles.set(host, handle);
-    return handle;
+    return this.#handles.getOrInsertComputed(host, () => new MemberHandle(this.group, host));
   }
 }

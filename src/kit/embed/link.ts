@@ -121,7 +121,7 @@ export class Link extends ScopedCalls implements ClientLink {
 
   protected checkCan(use: string): void {
     if (this.#isClosed && use !== 'read') throw new ValueError('this link is closed');
-    if (![...this.#routes.keys()].some((url) => url.startsWith('unix'))) return;
+    if (!this.#routes.keys().some((url) => url.startsWith('unix'))) return;
     throw new ValueError("a link's calls cannot be told apart on a Unix socket: use a TCP URL");
   }
 

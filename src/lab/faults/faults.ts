@@ -98,7 +98,7 @@ export class Faults {
   }
 
   get canHeal(): boolean {
-    return [...this.#active.values()].some(({ survivesHeal }) => !survivesHeal);
+    return this.#active.values().some(({ survivesHeal }) => !survivesHeal);
   }
 
   async #undo(span: FaultSpan): Promise<void> {

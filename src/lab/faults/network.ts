@@ -67,7 +67,7 @@ export function cutSite({ lab }: Context, site: string): Injected {
 export function siteLatency({ lab }: Context, time: string, ms: number): Injected {
   const matches: Rule['matches'] = ({ from, to }) =>
     from !== undefined &&
-    [...lab.sites.values()].some((names) => names.includes(from) !== names.includes(to));
+    lab.sites.values().some((names) => names.includes(from) !== names.includes(to));
   const rule = { matches, delayMs: ms / 2, requestDelayMs: ms / 2 };
   return {
     text: `round trips between sites take ${time} longer`,

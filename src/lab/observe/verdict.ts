@@ -175,7 +175,7 @@ function availabilityOf(
     }
     // A failed write is not an outage while another primary keeps acknowledging writes.
     accepting.delete(node);
-    hasFailed ||= ![...accepting.values()].some((ms) => endMs - ms <= STALL_MS);
+    hasFailed ||= !accepting.values().some((ms) => endMs - ms <= STALL_MS);
   }
   const isDown = endGap(toMs);
   const isTooShort = !isDown && !writes.some(isAcknowledged);

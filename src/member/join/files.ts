@@ -9,6 +9,7 @@
  */
 
 import { bucketRange, buckets, keyInBucket } from '../../base/buckets.ts';
+import { closing } from '../../base/closing.ts';
 import { crc32c } from '../../base/crc32c.ts';
 import { errorCode } from '../../base/errors.ts';
 import type { Disk } from '../../base/ports.ts';
@@ -105,12 +106,10 @@ export class JoinFiles {
     if (text === null) await this.#disk.remove(path);
     else {
       await this.#disk.remove(`${path}.tmp`);
-      const file = await this.#disk.open(`${path}.tmp`, 'create');
-      try {
+      {
+        await using file = closing(await this.#disk.open(`${path}.tmp`, 'create'));
         file.write(0, Buffer.from(text));
         await file.sync();
-      } finally {
-        await file.close();
       }
       await this.#disk.rename(`${path}.tmp`, path);
     }

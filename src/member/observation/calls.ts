@@ -28,14 +28,8 @@ export function callObserver(
   stats: RequestStats,
 ): CallObserver {
   const counts = new Map<Method, GrpcMethodMetrics>();
-  const of = (method: Method): GrpcMethodMetrics => {
-    let known = counts.get(method);
-    if (known === undefined) {
-      known = grpc.method(method.service, method.name);
-      counts.set(method, known);
-    }
-    return known;
-  };
+  const create = ({ service, name }: Method): GrpcMethodMetrics => grpc.method(service, name);
+  const of = (method: Method): GrpcMethodMetrics => counts.getOrInsertComputed(method, create);
   /**
    * Returns a lookup of the request counter for a client API version. It remembers the last
    * counter, because nearly all clients report the same version.

@@ -7,14 +7,8 @@ import type { PeerObserver } from '../../peer/context.ts';
 /** Caches one series per member, because bytes are counted for every message. */
 function perMember<I>(make: (id: string) => I): (id: MemberId) => I {
   const known = new Map<MemberId, I>();
-  return (id) => {
-    let item = known.get(id);
-    if (item === undefined) {
-      item = make(hexId(id));
-      known.set(id, item);
-    }
-    return item;
-  };
+  const create = (id: MemberId): I => make(hexId(id));
+  return (id) => known.getOrInsertComputed(id, create);
 }
 
 /** Records peer traffic in etcd's `etcd_network_*` metrics. */

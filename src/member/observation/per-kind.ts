@@ -6,14 +6,9 @@ export function perKind<I>(
 ): (kind: string, ok: boolean) => I {
   const made = (ok: boolean) => {
     const known = new Map<string, I>();
-    return (kind: string): I => {
-      let item = known.get(kind);
-      if (item === undefined) {
-        item = make(kind.slice(0, 1).toUpperCase() + kind.slice(1), String(ok));
-        known.set(kind, item);
-      }
-      return item;
-    };
+    const create = (kind: string): I =>
+      make(kind.slice(0, 1).toUpperCase() + kind.slice(1), String(ok));
+    return (kind: string): I => known.getOrInsertComputed(kind, create);
   };
   const succeeded = made(true);
   const failed = made(false);

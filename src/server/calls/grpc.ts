@@ -44,7 +44,7 @@ export function createGrpc(served: readonly Method[], calls: Calls): (call: Grpc
 
 function refuseUnknown(methods: ReadonlyMap<string, Method>, call: GrpcCall): void {
   const [, service = '', name = ''] = /^\/(.*)\/([^/]*)$/.exec(call.path) ?? [];
-  const known = [...methods.keys()].some((path) => path.startsWith(`/${service}/`));
+  const known = methods.keys().some((path) => path.startsWith(`/${service}/`));
   const text = known
     ? `unknown method ${name} for service ${service}`
     : `unknown service ${service}`;

@@ -57,7 +57,7 @@ export function nodeHooks(suite: Suite): void {
       name: context.name,
       isRunning: () => owner === context,
       failure: () => {
-        const error: Error | null = Reflect.get(context, 'error');
+        const error: Error | null = context.error;
         return error?.cause ?? error ?? undefined;
       },
     });
@@ -87,7 +87,7 @@ function onBodyEnd(context: native.TestContext, fn: () => void): void {
   };
   const watcher = createHook({
     before(): void {
-      if (Reflect.get(context, 'passed') || Reflect.get(context, 'error')) end();
+      if (context.passed || context.error) end();
     },
   }).enable();
   context.signal.addEventListener('abort', end);
@@ -101,7 +101,7 @@ async function execute(
   const run = new TestRun(start, test, context);
   runs.set(context, run);
   onBodyEnd(context, () => run.endBody());
-  const close = (): Promise<void> => run.close(Reflect.get(context, 'error'));
+  const close = (): Promise<void> => run.close(context.error);
   // etcd must close after the test's own `after` hooks, which run in the order of registration. So
   // `close` is registered only once the test has finished or timed out.
   const closeLast = (): void => context.after(close);

@@ -46,7 +46,7 @@ export class Throttle {
 
   /** Whether any request waits for the next step. */
   get isHolding(): boolean {
-    return [...this.#byPath.values()].some(({ pause }) => pause.isPaused);
+    return this.#byPath.values().some(({ pause }) => pause.isPaused);
   }
 
   /** Whether requests of the method with this gRPC path wait for the next step. */
@@ -117,11 +117,7 @@ export class Throttle {
   }
 
   #trafficOf(path: string): Traffic {
-    let traffic = this.#byPath.get(path);
-    if (traffic === undefined) {
-      traffic = { pause: new Pause(), requests: 0, isBusy: false };
-      this.#byPath.set(path, traffic);
-    }
-    return traffic;
+    const create = (): Traffic => ({ pause: new Pause(), requests: 0, isBusy: false });
+    return this.#byPath.getOrInsertComputed(path, create);
   }
 }

@@ -129,7 +129,7 @@ export class Addresses {
     const [, head = '', host = '', rest = ''] =
       /^\s*(host\w*\s+\S+\s+\S+\s+)(\S+)([^#]*)/.exec(rule.replace(/,\s+/g, ',')) ?? [];
     const isName = /^[\w.-]*[a-z][\w.-]*$/i.test(host) && !/^(all|samenet|samehost)$/.test(host);
-    const isSuffix = host[0] === '.' && [...this.hosts.keys()].some((one) => one.endsWith(host));
+    const isSuffix = host[0] === '.' && this.hosts.keys().some((one) => one.endsWith(host));
     if (isName && !isSuffix && !this.find(host))
       return ['', `the address of ${host}: give it with --hosts`];
     if (head.startsWith('hostssl') && parameterOf(file, 'ssl') === undefined) {

@@ -106,7 +106,7 @@ export class Runner {
   async #runLab(onRefusal?: (refusal: Reading) => void): Promise<void> {
     const { base, tmp, signal } = this.#setup;
     const isUnserved = ({ options }: Job): boolean =>
-      ![...this.#running.keys()].some((other) => other.options === options);
+      !this.#running.keys().some((other) => other.options === options);
     let job = this.#take(isUnserved) ?? this.#take(() => true);
     if (job === undefined) return;
     const { options, blueprint } = job;

@@ -11,7 +11,7 @@ import type { Session } from '../../session.ts';
 
 export async function preferLocalStandbys({ lab }: Session, print: Print): Promise<void> {
   const leader = leaderOf(lab);
-  const site = [...lab.sites.values()].find((names) => names.includes(leader)) ?? [];
+  const site = lab.sites.values().find((names) => names.includes(leader)) ?? [];
   const remote = lab.nodes.filter((node) => !site.includes(node));
   const text = "select application_name as name from pg_stat_replication where sync_state = 'sync'";
   const synchronous = () => lab.probes.query<{ name: string }>(leader, text);
