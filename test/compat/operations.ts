@@ -35,7 +35,7 @@ const KEYS = [
 ];
 const LEASES = [1n, 2n, 3n, 4n, 5n, 0x1an, -5n, I64_MAX, I64_MIN, 2n ** 53n + 1n];
 // Far apart, so that the order of remaining times never depends on how fast a run is.
-const TTL_STEP = 100_000n;
+export const TTL_STEP = 100_000n;
 
 const WEIGHTS = {
   put: 26,

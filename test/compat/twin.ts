@@ -3,7 +3,13 @@
 // and version-differences.ts lists what may differ in an older etcd. Everything else is compared
 // byte for byte.
 import { olderThan } from './binaries.ts';
-import { hasOpenEndedDelete, type Operation, randomOperation, type World } from './operations.ts';
+import {
+  hasOpenEndedDelete,
+  type Operation,
+  randomOperation,
+  TTL_STEP,
+  type World,
+} from './operations.ts';
 import type { Message } from './proto.ts';
 import { Prng } from './random.ts';
 import { hasTies, settleTies } from './range-ties.ts';
@@ -265,11 +271,15 @@ function normalise(operation: Operation, message: Message, world: World): Messag
   const { method, request } = operation;
   switch (method) {
     case 'Lease/LeaseTimeToLive': {
-      // Compare the remaining TTL coarsely, because the servers read their clocks at different
-      // times.
+      // The servers read their clocks at different times, so the remaining TTL is rounded to the
+      // nearest step. No run lasts half a step.
       const left = BigInt(String(message['TTL'] ?? '0'));
       const keys = Array.isArray(message['keys']) ? message['keys'].map(plain).sort() : [];
-      return { ...message, TTL: left > 0n ? `${(left + 50n) / 1000n}` : `${left}`, keys };
+      return {
+        ...message,
+        TTL: left > 0n ? `${(left + TTL_STEP / 2n) / TTL_STEP}` : `${left}`,
+        keys,
+      };
     }
     case 'Lease/LeaseLeases': {
       const leases = Array.isArray(message['leases']) ? (message['leases'] as Message[]) : [];

@@ -199,14 +199,14 @@ describe('a lock', () => {
     expect(told).toMatchObject({ grantedTtl: 60, keys: [value?.key] });
   });
 
-  it('request renews its lease once on arrival, and lets the lease expire while it waits', async () => {
+  it('request does not renew its lease, which can expire while it waits', async () => {
     await services.run(services.lease.leaseGrant({ id: id(9), ttl: 10 }));
     await services.clock.advance(8000);
     await lock(1);
     const waiting = await lock(9);
-    await services.clock.advance(8000);
+    await services.clock.advance(1000);
     expect(keys()).toEqual(['n/1', 'n/9']);
-    await services.clock.advance(4000);
+    await services.clock.advance(3000);
     expect(keys()).toEqual(['n/1']);
     await unlock(k('n/1'));
     expect(waiting.error).toMatchObject(unknown('mutex: session is expired'));

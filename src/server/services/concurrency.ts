@@ -22,7 +22,6 @@ import {
   type Compare,
   CompareResult,
   CompareTarget,
-  type LeaseKeepAliveResponse,
   type RangeRequest,
   type RequestOp,
   type ResponseHeader,
@@ -356,12 +355,11 @@ async function enqueue(
   const { name, value, readsFirst } = params;
   const also = readsFirst ? [rangeOp(firstCreated(prefixOf(name)))] : [];
   const lease = params.lease === NO_LEASE ? await newSession(deps.lease, caller) : params.lease;
-  const renewal = params.lease === NO_LEASE ? null : renewOnce(deps.lease, lease);
-  // Only a live leader can renew the lease, so waiting for the renewal avoids sending the put to a
-  // leader that is gone. etcd does not wait.
-  if (deps.rescuesWrites) await renewal;
+  // etcd does not wait here, and so may send the put to a leader that is gone.
+  if (deps.rescuesWrites && params.lease !== NO_LEASE)
+    await whenLeaderResponds(deps.lease, lease, caller);
   const key = `${name}/${hexId(lease)}` as Key;
-  const written = deps.kv.txn(
+  const response = await deps.kv.txn(
     {
       compare: [createRevisionIs(key, 0)],
       success: [putOp(key, value, lease), ...also],
@@ -369,7 +367,6 @@ async function enqueue(
     },
     caller,
   );
-  const [response] = await Promise.all([written, renewal]);
   const header = must(response.header, 'a response has a header');
   const [pair = null] = response.succeeded ? [] : pairsRead(response, 0);
   const revision = pair === null ? header.revision : createRevisionOf(pair);
@@ -383,14 +380,15 @@ async function enqueue(
 const SESSION_TTL_SECONDS = 60;
 
 /**
- * As in etcd, the caller's lease is renewed without credentials, which fails if auth is enabled. A
- * failure is ignored, because the put that follows reports a missing lease.
+ * Asks for the lease's TTL, which only a live leader knows. As in etcd, the lease is not renewed. A
+ * failure is ignored, because the put that follows reports it.
  */
-function renewOnce(service: LeaseService, id: LeaseId): Promise<LeaseKeepAliveResponse | null> {
-  return service.renew({ id }).catch((error: unknown) => {
-    expectEtcdError(error);
-    return null;
-  });
+async function whenLeaderResponds(
+  service: LeaseService,
+  id: LeaseId,
+  caller: Caller,
+): Promise<void> {
+  await service.leaseTimeToLive({ id, keys: false }, caller).catch(expectEtcdError);
 }
 
 async function newSession(service: LeaseService, caller: Caller): Promise<LeaseId> {
