@@ -236,7 +236,7 @@ async function fetchMembers(
 }
 
 function byId(members: readonly Member[]): readonly Member[] {
-  return [...members].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0));
+  return members.toSorted((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0));
 }
 
 /**
@@ -421,8 +421,8 @@ export class PeerUrls {
   /** Returns etcd's message for how the lists differ, or `null` if they are equivalent. */
   async difference(a: readonly string[], b: readonly string[]): Promise<string | null> {
     if (a.length !== b.length) return `len(${goList(a)}) != len(${goList(b)})`;
-    const left = [...a].sort();
-    const right = [...b].sort();
+    const left = a.toSorted();
+    const right = b.toSorted();
     if (left.every((url, at) => url === right[at])) return null;
     try {
       const resolvedLeft = await this.#resolveAll(left);

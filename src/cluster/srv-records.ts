@@ -122,7 +122,7 @@ async function namedEntries(
   const entries: string[] = [];
   let problem: string | null = null;
   let others = 0;
-  for (const { name: target, port } of [...records].sort((a, b) => a.priority - b.priority)) {
+  for (const { name: target, port } of records.toSorted((a, b) => a.priority - b.priority)) {
     let address: string;
     try {
       address = await resolver.host(target);

@@ -183,7 +183,7 @@ function advertiseProblem(config: BootstrapSettings, listed: readonly string[]):
   const onlyListed = listed.filter((url) => !advertised.includes(url));
   if (onlyListed.length > 0) {
     const has = onlyListed.map((url) => `${name}=${url}`).join(',');
-    const from = [...advertised].sort().join(',');
+    const from = advertised.toSorted().join(',');
     const why =
       listed.length === advertised.length
         ? `resolved urls: ${goQuote(from)} != ${goQuote(listed.join(','))}`

@@ -234,9 +234,9 @@ export class Families {
     make: () => I,
     samplesOf: (labels: LabelValues, item: I) => Sample[],
   ): Vec<Labels<N>, I> {
-    const vec = new Vec<Labels<N>, I>([...labelNames].sort(), make);
+    const vec = new Vec<Labels<N>, I>(labelNames.toSorted(), make);
     const samples = () => vec.entries().flatMap(([labels, item]) => samplesOf(labels, item));
-    this.add({ name, help, type, labelNames: [...labelNames].sort(), samples });
+    this.add({ name, help, type, labelNames: labelNames.toSorted(), samples });
     return vec;
   }
 }

@@ -235,7 +235,7 @@ class Collections {
 
   samples(): Sample[] {
     this.#observer ??= this.#observe();
-    const sorted = [...this.#recent].sort((a, b) => a - b);
+    const sorted = this.#recent.toSorted((a, b) => a - b);
     const quantiles = [0, 0.25, 0.5, 0.75, 1].map((quantile): Sample => {
       const at = Math.ceil(quantile * (sorted.length - 1));
       return { suffix: '', labels: { quantile: String(quantile) }, value: sorted[at] ?? 0 };

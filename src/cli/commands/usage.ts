@@ -90,5 +90,5 @@ export function defaultOf({ kind, default: value }: Flag): string {
 }
 
 function sorted<T>(items: readonly T[], key: (item: T) => string): readonly T[] {
-  return [...items].sort((a, b) => (key(a) < key(b) ? -1 : 1));
+  return items.toSorted((a, b) => (key(a) < key(b) ? -1 : 1));
 }

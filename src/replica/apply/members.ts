@@ -73,9 +73,7 @@ export function memberIdOf(
   token: string,
   unixSeconds: number | null,
 ): MemberId {
-  const hash = createHash('sha1')
-    .update([...peerUrls].sort().join(''))
-    .update(token);
+  const hash = createHash('sha1').update(peerUrls.toSorted().join('')).update(token);
   if (unixSeconds !== null) hash.update(String(unixSeconds));
   return firstEightBytes(hash.digest()) as MemberId;
 }
@@ -83,7 +81,7 @@ export function memberIdOf(
 /** Derives the cluster ID as etcd does, from the SHA-1 of the sorted member IDs. */
 export function clusterIdOf(ids: readonly MemberId[]): ClusterId {
   const hash = createHash('sha1');
-  for (const id of [...ids].sort(compareIds)) {
+  for (const id of ids.toSorted(compareIds)) {
     const bytes = Buffer.alloc(8);
     bytes.writeBigUInt64BE(id);
     hash.update(bytes);
@@ -343,7 +341,7 @@ type Node = ReturnType<typeof dir> | ReturnType<typeof file>;
 /** Builds directory `/0` of the v2 store, which holds the members and the cluster version. */
 export function clusterDirectory({ members, removed, clusterVersion }: Membership): object {
   const cluster: [string, Node][] = [];
-  const inMembers = [...members].sort((a, b) => compareIds(a.id, b.id)).map(memberNode);
+  const inMembers = members.toSorted((a, b) => compareIds(a.id, b.id)).map(memberNode);
   cluster.push(['members', dir('/0/members', inMembers)]);
   if (removed.size > 0) {
     const names = [...removed].sort(compareIds).map(hexId);

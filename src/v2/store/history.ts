@@ -21,7 +21,7 @@ export class History {
   constructor(rows: RowWriter, start: number, stored: readonly Recorded[]) {
     this.#rows = rows;
     this.#start = start;
-    this.#events = [...stored].sort((a, b) => indexOf(a) - indexOf(b));
+    this.#events = stored.toSorted((a, b) => indexOf(a) - indexOf(b));
     this.#bytes = stored.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 

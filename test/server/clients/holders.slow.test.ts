@@ -39,7 +39,8 @@ beforeEach(async () => {
   member = await startMember({ time: 'manual', listenClientUrls, autoTls: false }, port);
   const { client } = member.etcd;
   const puts = Array.from({ length: HISTORY_REVISIONS }, (_, i) => `history/${i % 100}`);
-  await Promise.all(puts.map((key) => client.put(key, 'h'.repeat(200))));
+  // The last put waits for all others, which can take a busy machine more than the default timeout.
+  await Promise.all(puts.map((key) => client.put(key, 'h'.repeat(200), { timeoutMs: 120_000 })));
   for (let from = 0; from < LIST.keys; from += 100) {
     const success = Array.from({ length: 100 }, (_, i) => ({
       request_put: { key: btoa(`list/${from + i}`), value: LIST.value },
