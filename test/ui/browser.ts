@@ -62,6 +62,8 @@ export async function show(browser: Browser, flags: readonly string[] = []): Pro
     async open(at = '', how = DESK) {
       const context = await browser.newContext(how);
       contexts.push(context);
+      // A loaded page's first route may miss the next requests, so interception is on from the start.
+      await context.route('**/never', (route) => route.abort());
       const page = await context.newPage();
       page.on('pageerror', (error) => errors.push(String(error)));
       await page.goto(`${url}/ui/#${at}`);

@@ -137,17 +137,19 @@ it('a call that a learner behind the load balancer has refused is sent again', a
   await using cluster = await built.startCluster(1, { extUi: true, seed: { k: 'first' } });
   const learner = await cluster.addMember({ isLearner: true });
   const page = await newPage();
-  await page.goto(`${cluster.clientUrls[0]}/ui/#keys/k`);
-  await page.getByRole('button', { name: 'Edit' }).click();
-  await page.locator('textarea').fill('second');
+  const refusals: string[] = [];
   const toLearner = async (route: Route): Promise<void> => {
     const response = await route.fetch({ url: `${learner.clientUrls[0]}/v3/kv/txn`, headers: {} });
-    expect(await response.text()).toContain('not supported for learner');
+    refusals.push((await response.json()).message);
     await route.fulfill({ response });
   };
   await page.route('**/kv/txn', toLearner, { times: 2 });
+  await page.goto(`${cluster.clientUrls[0]}/ui/#keys/k`);
+  await page.getByRole('button', { name: 'Edit' }).click();
+  await page.locator('textarea').fill('second');
   await page.keyboard.press('Control+Enter');
   await expect.poll(() => cluster.member('m1').client.get('k')).toBe('second');
+  expect(refusals).toEqual(Array(2).fill('etcdserver: rpc not supported for learner'));
 });
 
 it("an idle watch outlasts the proxy's timeout, and its revision keeps up with compactions", async () => {
