@@ -135,7 +135,7 @@ it('etcd-node dev rejects cross-origin requests', async () => {
   const browser = { 'user-agent': 'Mozilla/5.0' };
   const own = { ...browser, origin: `http://${host}` };
   const other = { ...browser, origin: 'http://example.org' };
-  expect(await ask('/ui', {})).toBe('307 /ui/');
+  expect(await ask('/ui', {})).toBe('307 ./ui/');
   expect(await ask('/ui/', {})).toBe('200');
   expect(await ask('/ui/', { ...browser, host: 'example.org' })).toBe('403');
   expect(await ask('/version', own)).toBe(`200 ${own.origin}`);
