@@ -97,5 +97,7 @@ export function copyBytes(
   const length = to - from;
   if (length <= LOOP_BYTES_MAX) {
     for (let i = 0; i < length; i++) target[at + i] = source[from + i] as number;
-  } else target.set(length === source.length ? source : source.subarray(from, to), at);
+  } else if (length === source.length) target.set(source, at);
+  // Unlike `set`, this needs no view of the part.
+  else Buffer.prototype.copy.call(source, target, at, from, to);
 }

@@ -27,7 +27,8 @@ export function allocate(length: number): Buffer {
 export function reusing(): (length: number) => Buffer {
   let memory = Buffer.alloc(0);
   return (length) => {
-    if (memory.length < length) memory = Buffer.allocUnsafeSlow(length);
+    // The spare room saves most of the allocations for slightly longer buffers.
+    if (memory.length < length) memory = Buffer.allocUnsafeSlow(length + (length >>> 3));
     return memory.subarray(0, length);
   };
 }

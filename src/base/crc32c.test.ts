@@ -38,7 +38,7 @@ it('crc32c gives the same result for any split point and alignment', () => {
 it('crc32c matches a bitwise reference implementation for large buffers', () => {
   const bytes = Buffer.alloc(300_000);
   for (let i = 0; i < bytes.length; i++) bytes[i] = (i * i * 7 + (i >>> 8)) & 0xff;
-  const lengths = [6 * 1024 - 1, 6 * 1024, 6161, 131_072, 131_073, 134_431, 262_144, 299_999];
+  const lengths = [127, 128, 255, 256, 6161, 299_999];
   for (const length of lengths) {
     const piece = bytes.subarray(1, 1 + length);
     expect(crc32c(piece)).toBe(plainCrc32c(piece));

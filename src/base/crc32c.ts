@@ -1,6 +1,14 @@
-/** The CRC-32C (Castagnoli) of the WAL, snapshot files and HashKV, computed by slicing-by-8. */
+/** The CRC-32C (Castagnoli) of the WAL, the backend, snapshot files and HashKV. */
 
-import { FOLDED_BYTES_MIN, foldForCrc } from './crc-folding.ts';
+import zlib from 'node:zlib';
+
+declare module 'node:zlib' {
+  /** `@types/node` lacks this function. */
+  function crc32c(data: Uint8Array, value?: number): number;
+}
+
+/** Below this length, slicing-by-8 with tables is faster than a call into Node. Bun has no such call. */
+const NATIVE_BYTES_MIN = zlib.crc32c === undefined ? Number.POSITIVE_INFINITY : 128;
 
 /** The CRC-32C polynomial, with its bits reversed. */
 const POLYNOMIAL = 0x82f6_3b78;
@@ -22,47 +30,10 @@ for (let at = 256; at < tables.length; at++) {
  * chunks, pass the result for the preceding bytes as `seed`.
  */
 export function crc32c(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length): number {
-  const rest = to - from < FOLDED_BYTES_MIN ? null : foldForCrc(bytes, ~seed, from, to);
-  if (rest === null) return ~crcByTable(bytes, ~seed, from, to) >>> 0;
-  return ~crcByTable(rest.bytes, 0, 0, rest.length) >>> 0;
-}
-
-/**
- * Returns the CRC-32C of `view[from, to)` as a signed number, and in the same pass moves those
- * bytes `shift` places towards the start. It is meant for many short ranges of one buffer.
- */
-export function crc32cMoving(
-  view: DataView,
-  seed: number,
-  from: number,
-  to: number,
-  shift: number,
-): number {
-  const table = tables;
-  let crc = ~seed;
-  let i = from;
-  for (; i + 8 <= to; i += 8) {
-    const first = view.getInt32(i, true);
-    const high = view.getInt32(i + 4, true);
-    view.setInt32(i - shift, first, true);
-    view.setInt32(i - shift + 4, high, true);
-    const low = crc ^ first;
-    crc =
-      (table[0x700 + (low & 0xff)] as number) ^
-      (table[0x600 + ((low >>> 8) & 0xff)] as number) ^
-      (table[0x500 + ((low >>> 16) & 0xff)] as number) ^
-      (table[0x400 + (low >>> 24)] as number) ^
-      (table[0x300 + (high & 0xff)] as number) ^
-      (table[0x200 + ((high >>> 8) & 0xff)] as number) ^
-      (table[0x100 + ((high >>> 16) & 0xff)] as number) ^
-      (table[high >>> 24] as number);
-  }
-  for (; i < to; i++) {
-    const byte = view.getUint8(i);
-    view.setUint8(i - shift, byte);
-    crc = (crc >>> 8) ^ (table[(crc ^ byte) & 0xff] as number);
-  }
-  return ~crc;
+  const length = to - from;
+  if (length < NATIVE_BYTES_MIN) return ~crcByTable(bytes, ~seed, from, to) >>> 0;
+  // `subarray` is slower, because it looks up the class of its result.
+  return zlib.crc32c(new Uint8Array(bytes.buffer, bytes.byteOffset + from, length), seed >>> 0);
 }
 
 /** Feeds `bytes[from, to)` into the CRC register using the tables, and returns the new value. */

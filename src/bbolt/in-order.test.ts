@@ -49,7 +49,7 @@ describe('a streamed bbolt file', () => {
   it('yields the same items as random access, for any chunk size', async () => {
     for (const spare of [0, 3]) {
       const image = imageOf(spare);
-      const expected = await itemsOf((await BboltReader.open(sourceOf(image))).all());
+      const expected = await itemsOf(BboltReader.open(sourceOf(image)).all());
       expect(expected).toHaveLength(3005);
       for (const bytes of [100, 4096, 7000, 1_000_000]) {
         expect(await arrived(image, bytes)).toEqual(expected);

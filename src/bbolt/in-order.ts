@@ -10,6 +10,7 @@
  */
 
 import type { PackedRows } from '../base/packed-rows.ts';
+import { inSteps } from './batches.ts';
 import {
   BboltError,
   BUCKET_HEADER_BYTES,
@@ -20,7 +21,7 @@ import {
   readMeta,
   readU64,
 } from './format.ts';
-import { type BucketItems, inSteps, NO_ITEMS, readBranch, readLeaf, UNBOUNDED } from './reader.ts';
+import { type BucketItems, NO_ITEMS, readBranch, readLeaf, UNBOUNDED } from './reader.ts';
 import { PAGE_BYTES, TXID } from './writer.ts';
 
 const HEAD_PAGES = FIRST_PAGE + 1;

@@ -25,11 +25,11 @@ function fixture(name: string): Buffer {
 }
 
 async function read(image: Uint8Array): Promise<Map<string, Map<string, Buffer>>> {
-  const reader = await BboltReader.open(sourceOf(image));
+  const reader = BboltReader.open(sourceOf(image));
   const contents = new Map<string, Map<string, Buffer>>();
-  for (const bucket of await reader.buckets()) {
+  for (const bucket of reader.buckets()) {
     const items = new Map<string, Buffer>();
-    for await (const leaf of reader.items(bucket)) {
+    for (const leaf of reader.items(bucket)) {
       for (const { key, value } of leaf) items.set(key, Buffer.from(value));
     }
     contents.set(bucket.name, items);
@@ -76,7 +76,7 @@ describe('BboltReader', () => {
 
   it('uses the meta page with the higher txid, and falls back to the other if that page is damaged', async () => {
     const image = fixture('3keys');
-    const txid = async (): Promise<number> => (await BboltReader.open(sourceOf(image))).meta.txid;
+    const txid = async (): Promise<number> => BboltReader.open(sourceOf(image)).meta.txid;
     expect(await txid()).toBe(9);
     image.writeUInt8(0, 17);
     expect(await txid()).toBe(8);

@@ -2,11 +2,15 @@
  * Reads the buckets of a bbolt file and their items, in order. The file is untrusted: page numbers,
  * sizes and key order are checked, and a violation throws a `BboltError`.
  *
- * One page per tree level is held in memory. Pages are read on demand, so unreferenced pages and
- * the freelist are never checked.
+ * Pages are read on demand, so unreferenced pages and the freelist are never checked. Reads block,
+ * because compactions scatter the pages of Go's files, and a trip through the thread pool costs many
+ * times as much as reading a page that the kernel has cached.
  */
 
 import { PackedRows } from '../base/packed-rows.ts';
+import type { DiskFile } from '../base/ports.ts';
+import { ReadWindow } from '../base/read-window.ts';
+import { inBatches } from './batches.ts';
 import {
   BboltError,
   type BboltMeta,
@@ -23,15 +27,12 @@ import {
   readU64,
 } from './format.ts';
 
-/** Random access to the bytes of a file. Reading beyond the end gives fewer bytes. */
-export interface BboltSource {
-  read(offset: number, length: number): Promise<Uint8Array>;
-}
+export type BboltSource = Pick<DiskFile, 'readNow'>;
 
 export interface BboltBucket {
   readonly name: string;
   /** The bucket's root page number, or the page's bytes for an inline bucket. */
-  readonly root: number | Uint8Array;
+  readonly root: number | Buffer;
 }
 
 export interface BucketItems {
@@ -48,8 +49,7 @@ interface Bounds {
 }
 
 export const UNBOUNDED: Bounds = { from: '', to: null };
-/** The maximum number of items that are yielded in one batch. */
-const ITEMS_PER_STEP = 512;
+const READ_AHEAD_BYTES_MAX = 256 * 1024;
 /** Limit: the maximum depth of a tree, which also catches page cycles in a corrupt file. */
 const DEPTH_MAX = 32;
 
@@ -63,92 +63,122 @@ export class BboltReader {
   }
 
   /** Opens a file at the newer of its valid meta pages. Throws `BboltError` if neither is valid. */
-  static async open(source: BboltSource): Promise<BboltReader> {
+  static open(source: BboltSource): BboltReader {
     const metas: BboltMeta[] = [];
-    const take = async (offset: number): Promise<void> => {
-      const meta = readMeta(bufferOf(await source.read(offset, META_END)));
+    const page = Buffer.alloc(META_END);
+    const take = (offset: number): void => {
+      const meta = readMeta(page.subarray(0, source.readNow(offset, page)));
       if (meta !== null) metas.push(meta);
     };
-    await take(0);
+    take(0);
     // The second meta page's offset is the page size. If the first meta page is damaged, that size
     // is unknown, so try every valid size.
     const [first] = metas;
     const offsets = first === undefined ? pageSizes() : [first.pageBytes];
-    for (const offset of offsets) await take(offset);
+    for (const offset of offsets) take(offset);
     const [newest] = metas.sort((a, b) => b.txid - a.txid);
     if (newest === undefined) throw new BboltError(null, 'no valid meta page: not a bbolt file');
     return new BboltReader(source, newest);
   }
 
-  async buckets(): Promise<readonly BboltBucket[]> {
+  buckets(): readonly BboltBucket[] {
     const buckets: BboltBucket[] = [];
-    for await (const items of this.#walk(this.meta.root, UNBOUNDED, BUCKET_ITEM)) {
-      for (const { key, value } of items) buckets.push(bucketOf(key, bufferOf(value)));
+    for (const items of this.#leaves(this.meta.root, BUCKET_ITEM)) {
+      for (const { key, value } of items) buckets.push(bucketOf(key, Buffer.from(value)));
     }
     return buckets;
   }
 
-  /** Yields all items in order. Each bucket begins with an empty batch that announces it. */
+  /** Yields all items as `items` does. Each bucket begins with an empty batch that announces it. */
   async *all(): AsyncGenerator<BucketItems> {
-    for (const bucket of await this.buckets()) {
+    for (const bucket of this.buckets()) {
       const { name } = bucket;
       yield { name, items: NO_ITEMS };
-      for await (const items of this.items(bucket)) yield { name, items };
+      for (const items of this.items(bucket)) yield { name, items };
     }
   }
 
-  /** The items of a bucket in order, a few at a time, whatever the size of the pages. */
-  async *items({ root }: BboltBucket): AsyncGenerator<PackedRows> {
-    if (typeof root === 'number') yield* this.#walk(root, UNBOUNDED, 0);
-    else yield* inSteps(readLeaf(bufferOf(root), null, UNBOUNDED, 0));
+  /**
+   * Yields the items of a bucket in order, in batches whose size does not depend on that of the
+   * pages. A batch is valid only until the next is requested.
+   */
+  items({ root }: BboltBucket): Generator<PackedRows, void> {
+    return inBatches(
+      typeof root === 'number' ? this.#leaves(root, 0) : [readLeaf(root, null, UNBOUNDED, 0)],
+    );
   }
 
-  async *#walk(
-    id: number,
-    bounds: Bounds,
-    itemFlags: number,
-    depth = 1,
-  ): AsyncGenerator<PackedRows> {
-    if (depth > DEPTH_MAX) throw new BboltError(id, `deeper than ${DEPTH_MAX} levels`);
-    const page = await this.#page(id);
-    const { flags } = readHead(page);
-    if (flags === PageFlag.LEAF) {
-      yield* inSteps(readLeaf(page, id, bounds, itemFlags));
-      return;
+  /** Yields the leaves of a tree in order. Each is valid only until the next is requested. */
+  *#leaves(root: number, itemFlags: number): Generator<PackedRows, void> {
+    const pages = new Pages(this.#source, this.meta);
+    const pending = [{ id: root, bounds: UNBOUNDED, depth: 1 }];
+    for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+      const { id, bounds, depth } = next;
+      if (depth > DEPTH_MAX) throw new BboltError(id, `deeper than ${DEPTH_MAX} levels`);
+      const page = pages.read(id);
+      const { flags } = readHead(page);
+      if (flags === PageFlag.LEAF) yield readLeaf(page, id, bounds, itemFlags);
+      else if (flags === PageFlag.BRANCH) {
+        let { to } = bounds;
+        for (const child of readBranch(page, id, bounds).toReversed()) {
+          pending.push({ id: child.page, bounds: { from: child.key, to }, depth: depth + 1 });
+          to = child.key;
+        }
+      } else throw new BboltError(id, `unexpected page flags ${flags}`);
     }
-    if (flags !== PageFlag.BRANCH) throw new BboltError(id, `unexpected page flags ${flags}`);
-    const children = readBranch(page, id, bounds);
-    for (const [i, child] of children.entries()) {
-      const to = children[i + 1]?.key ?? bounds.to;
-      yield* this.#walk(child.page, { from: child.key, to }, itemFlags, depth + 1);
-    }
-  }
-
-  /** Reads a page with its overflow pages. */
-  async #page(id: number): Promise<Buffer> {
-    const { pages } = this.meta;
-    if (id < FIRST_PAGE || id >= pages)
-      throw new BboltError(id, `beyond the file's ${pages} pages`);
-    const first = await this.#read(id, 1);
-    const head = readHead(first);
-    if (head.id !== id) throw new BboltError(id, `header has page ID ${head.id}`);
-    if (head.overflow === 0) return first;
-    if (id + head.overflow >= pages) {
-      throw new BboltError(id, `overflows by ${head.overflow} pages, beyond the end`);
-    }
-    return this.#read(id, 1 + head.overflow);
-  }
-
-  async #read(id: number, pages: number): Promise<Buffer> {
-    const { pageBytes } = this.meta;
-    const bytes = await this.#source.read(id * pageBytes, pages * pageBytes);
-    if (bytes.length < pages * pageBytes) throw new BboltError(id, 'the file is truncated');
-    return bufferOf(bytes);
+    pages.wipe();
   }
 }
 
-function bufferOf(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+/** Opens a bbolt file. Throws `BboltError` for another format, and `Error` if it is truncated. */
+export async function openBboltFile(
+  file: BboltSource & Pick<DiskFile, 'size'>,
+): Promise<BboltReader> {
+  const reader = BboltReader.open(file);
+  const size = await file.size();
+  const expected = reader.meta.pages * reader.meta.pageBytes;
+  if (size < expected) throw new Error(`it ends after ${size} of ${expected} bytes`);
+  return reader;
+}
+
+/** Reads pages by number. Each is valid until the next is read. */
+class Pages {
+  readonly #meta: BboltMeta;
+  readonly #window: ReadWindow;
+  /** The length of the last page. The next is probably as long, and then takes only one read. */
+  #likelyBytes = 0;
+
+  constructor(source: BboltSource, meta: BboltMeta) {
+    this.#meta = meta;
+    this.#window = new ReadWindow((at, into) => source.readNow(at, into), READ_AHEAD_BYTES_MAX);
+  }
+
+  /** Reads a page with its overflow pages. */
+  read(id: number): Buffer {
+    const { pages } = this.#meta;
+    if (id < FIRST_PAGE || id >= pages)
+      throw new BboltError(id, `beyond the file's ${pages} pages`);
+    const first = this.#read(id, 1);
+    const head = readHead(first);
+    if (head.id !== id) throw new BboltError(id, `header has page ID ${head.id}`);
+    if (id + head.overflow >= pages) {
+      throw new BboltError(id, `overflows by ${head.overflow} pages, beyond the end`);
+    }
+    const page = head.overflow === 0 ? first : this.#read(id, 1 + head.overflow);
+    this.#likelyBytes = Math.min(page.length, READ_AHEAD_BYTES_MAX);
+    return page;
+  }
+
+  #read(id: number, pages: number): Buffer {
+    const { pageBytes } = this.#meta;
+    const bytes = this.#window.bytes(id * pageBytes, pages * pageBytes, this.#likelyBytes);
+    if (bytes.length < pages * pageBytes) throw new BboltError(id, 'the file is truncated');
+    return bytes;
+  }
+
+  wipe(): void {
+    this.#window.wipe();
+  }
 }
 
 function bucketOf(name: string, value: Buffer): BboltBucket {
@@ -161,13 +191,6 @@ function bucketOf(name: string, value: Buffer): BboltBucket {
     throw new BboltError(null, `bucket ${JSON.stringify(name)} has no page`);
   }
   return { name, root: inline };
-}
-
-/** Splits `items` into batches of at most `ITEMS_PER_STEP`. */
-export function* inSteps(items: PackedRows): Generator<PackedRows, void> {
-  for (let at = 0; at < items.length; at += ITEMS_PER_STEP) {
-    yield items.part(at, Math.min(at + ITEMS_PER_STEP, items.length));
-  }
 }
 
 /**

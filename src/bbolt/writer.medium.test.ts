@@ -31,12 +31,12 @@ function written(contents: Contents, options: { leafBytes?: number } = {}): Buff
 }
 
 async function read(image: Uint8Array): Promise<Contents> {
-  const reader = await BboltReader.open(sourceOf(image));
+  const reader = BboltReader.open(sourceOf(image));
   const contents: [string, [string, Uint8Array][]][] = [];
-  for (const bucket of await reader.buckets()) {
+  for (const bucket of reader.buckets()) {
     const items: [string, Uint8Array][] = [];
-    for await (const leaf of reader.items(bucket)) {
-      for (const { key, value } of leaf) items.push([key, value]);
+    for (const leaf of reader.items(bucket)) {
+      for (const { key, value } of leaf) items.push([key, Buffer.from(value)]);
     }
     contents.push([bucket.name, items]);
   }

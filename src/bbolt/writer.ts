@@ -20,6 +20,7 @@
 
 import { assert, must } from '../base/assert.ts';
 import { writeLatin1 } from '../base/bytes.ts';
+import { reusing } from '../base/copy-pool.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import {
@@ -123,8 +124,9 @@ export class BboltWriter {
     this.#endBucket();
     this.#name = name;
     this.#bucket = new Tree(this.#pages, 0);
-    const label = oneItem(name, EMPTY_BYTES);
-    this.#pages.leaf([label], PAGE_HEADER_BYTES + ELEMENT_BYTES + name.length, BUCKET_ITEM);
+    const label = new Tree(this.#pages, BUCKET_ITEM);
+    label.add(oneItem(name, EMPTY_BYTES));
+    label.finish();
   }
 
   /** Adds an item to the current bucket. Keys are latin1 strings, and must be added in order. */
@@ -132,7 +134,7 @@ export class BboltWriter {
     this.putRows(oneItem(key, value));
   }
 
-  /** Adds sorted `rows` to the current bucket. Keys are written without `rows.prefix`. */
+  /** Copies sorted `rows` into the current bucket. Keys are written without `rows.prefix`. */
   putRows(rows: PackedRows): void {
     must(this.#bucket, 'an item lies in a bucket').add(rows);
   }
@@ -170,9 +172,8 @@ function bucketAt(root: number): Buffer {
 /** Writes pages sequentially and assigns their numbers. */
 class PageWriter {
   readonly #target: BboltTarget | null;
-  readonly #page = Buffer.alloc(PAGE_BYTES);
   readonly leafBytes: number;
-  #kept: Buffer = Buffer.alloc(0);
+  readonly #allocate = reusing();
   next = FIRST_PAGE;
 
   constructor(target: BboltTarget | null, leafBytes: number) {
@@ -181,84 +182,94 @@ class PageWriter {
     if (target === null) return;
     const { totals, write } = target;
     for (const id of [0, 1]) {
-      this.#page.fill(0);
-      writeMeta(this.#page, id, { pageBytes: PAGE_BYTES, ...totals, txid: TXID - id });
-      write(this.#page);
+      const page = Buffer.alloc(PAGE_BYTES);
+      writeMeta(page, id, { pageBytes: PAGE_BYTES, ...totals, txid: TXID - id });
+      write(page);
     }
   }
 
   /** Writes zeroed pages up to, but excluding, page `id`. */
   skipTo(id: number): void {
     assert(this.next <= id, 'there are no more pages than were promised');
-    this.#page.fill(0);
-    for (; this.next < id; this.next++) this.#target?.write(this.#page);
+    for (; this.next < id; this.next++) this.#target?.write(ZEROS);
   }
 
-  leaf(items: readonly PackedRows[], bytes: number, itemFlags: number): number {
-    return this.#put(bytes, (page, id, overflow) => {
-      writeHead(page, { id, flags: PageFlag.LEAF, count: countOf(items), overflow });
-      putItems(page, items, itemFlags);
-    });
+  leaf(leaf: Leaf, itemFlags: number): number {
+    const head = this.#allocate(PAGE_HEADER_BYTES + leaf.count * ELEMENT_BYTES);
+    leaf.putElements(head, itemFlags);
+    return this.#put(PageFlag.LEAF, leaf.count, head, leaf.data);
   }
 
   branch(children: readonly Child[], bytes: number): number {
-    return this.#put(bytes, (page, id, overflow) => {
-      writeHead(page, { id, flags: PageFlag.BRANCH, count: children.length, overflow });
-      putChildren(page, children);
-    });
+    const head = this.#allocate(bytes);
+    putChildren(head, children);
+    return this.#put(PageFlag.BRANCH, children.length, head, EMPTY_BYTES);
   }
 
-  #put(bytes: number, fill: (page: Buffer, id: number, overflow: number) => void): number {
+  /** Fills in the header at the start of `head`, and writes both parts and the padding. */
+  #put(flags: number, count: number, head: Buffer, rest: Uint8Array): number {
     const id = this.next;
+    const bytes = head.length + rest.length;
     const pages = Math.ceil(bytes / PAGE_BYTES);
     this.next += pages;
-    if (this.#target !== null) {
-      const page = this.#scratch(pages * PAGE_BYTES);
-      fill(page, id, pages - 1);
-      page.fill(0, bytes);
-      this.#target.write(page);
-    }
+    writeHead(head, { id, flags, count, overflow: pages - 1 });
+    const padding = ZEROS.subarray(0, pages * PAGE_BYTES - bytes);
+    for (const part of [head, rest, padding]) this.#target?.write(part);
     return id;
   }
-
-  /** Returns a scratch buffer, which is reused for all but very large pages. */
-  #scratch(bytes: number): Buffer {
-    if (bytes === PAGE_BYTES) return this.#page;
-    if (bytes > this.#kept.length) {
-      const larger = Buffer.allocUnsafeSlow(bytes);
-      if (bytes > 2 * LEAF_BYTES) return larger;
-      this.#kept = larger;
-    }
-    return this.#kept.subarray(0, bytes);
-  }
 }
 
-function countOf(items: readonly PackedRows[]): number {
-  let count = 0;
-  for (const { length } of items) count += length;
-  return count;
-}
+const ZEROS = Buffer.alloc(PAGE_BYTES);
 
 /**
- * Writes `items` into a leaf page. A leaf stores keys and values in the same layout as
+ * The items of an unfinished leaf. A leaf stores keys and values in the same layout as
  * `PackedRows`, so they are copied in bulk.
  */
-function putItems(page: Buffer, items: readonly PackedRows[], flags: number): void {
-  const elements = new DataView(page.buffer, page.byteOffset, page.length);
-  let element = PAGE_HEADER_BYTES;
-  let data = element + countOf(items) * ELEMENT_BYTES;
-  for (const { bytes, bounds, length } of items) {
-    const shift = data - (bounds[0] as number);
-    for (let at = 0; at < length; at++) {
+class Leaf {
+  #memory: Buffer = Buffer.alloc(0);
+  /** As in `PackedRows`. */
+  readonly #bounds = [0];
+
+  get count(): number {
+    return this.#bounds.length >>> 1;
+  }
+
+  get data(): Buffer {
+    return this.#memory.subarray(0, this.#bounds.at(-1));
+  }
+
+  /** The empty string if there are no items. */
+  get firstKey(): string {
+    return this.#memory.toString('latin1', 0, this.#bounds[1] ?? 0);
+  }
+
+  add({ bytes, bounds, start, end }: PackedRows): void {
+    const { data } = this;
+    const needed = data.length + end - start;
+    if (needed > this.#memory.length) this.#memory = Buffer.concat([data], needed + (needed >>> 2));
+    bytes.copy(this.#memory, data.length, start, end);
+    const shift = data.length - start;
+    for (let i = 1; i < bounds.length; i++) this.#bounds.push((bounds[i] as number) + shift);
+  }
+
+  /** Writes the elements into `head`, which the data will follow. */
+  putElements(head: Buffer, flags: number): void {
+    const elements = new DataView(head.buffer, head.byteOffset, head.length);
+    const bounds = this.#bounds;
+    for (let at = 0; at < this.count; at++) {
+      const element = PAGE_HEADER_BYTES + at * ELEMENT_BYTES;
       const key = bounds[2 * at] as number;
       const value = bounds[2 * at + 1] as number;
       elements.setUint32(element, flags, true);
-      elements.setUint32(element + 4, key + shift - element, true);
+      elements.setUint32(element + 4, head.length + key - element, true);
       elements.setUint32(element + 8, value - key, true);
       elements.setUint32(element + 12, (bounds[2 * at + 2] as number) - value, true);
-      element += ELEMENT_BYTES;
     }
-    data += bytes.copy(page, data, bounds[0], bounds[2 * length]);
+  }
+
+  /** Drops the items and keeps their memory. */
+  clear(): void {
+    this.#bounds.length = 1;
   }
 }
 
@@ -278,7 +289,7 @@ function putChildren(page: Buffer, children: readonly Child[]): void {
 class Tree {
   readonly #pages: PageWriter;
   readonly #itemFlags: number;
-  #items: PackedRows[] = [];
+  readonly #leaf = new Leaf();
   #bytes = PAGE_HEADER_BYTES;
   #lastKey = '';
   /** The unfinished branch page of each level, lowest level first. */
@@ -297,7 +308,7 @@ class Tree {
     let from = 0;
     for (let at = 0; at < length; at++) {
       if (this.#bytes >= this.#pages.leafBytes) {
-        if (from < at) this.#items.push(rows.part(from, at));
+        this.#leaf.add(rows.part(from, at));
         this.#addChild(0, this.#writeLeaf());
         from = at;
       }
@@ -306,7 +317,7 @@ class Tree {
       assert(keyBytes <= KEY_BYTES_MAX, 'a key has at most 32768 bytes');
       this.#bytes += ELEMENT_BYTES + (bounds[2 * at + 2] as number) - start;
     }
-    this.#items.push(rows.part(from, length));
+    this.#leaf.add(rows.part(from, length));
   }
 
   /** Writes what is left and returns the page of the root. */
@@ -321,9 +332,9 @@ class Tree {
   }
 
   #writeLeaf(): Child {
-    const key = this.#items[0]?.restOfKeyAt(0) ?? '';
-    const page = this.#pages.leaf(this.#items, this.#bytes, this.#itemFlags);
-    this.#items = [];
+    const key = this.#leaf.firstKey;
+    const page = this.#pages.leaf(this.#leaf, this.#itemFlags);
+    this.#leaf.clear();
     this.#bytes = PAGE_HEADER_BYTES;
     return { key, page };
   }

@@ -16,7 +16,7 @@ import { closing } from '../base/closing.ts';
 import { errorMessage } from '../base/errors.ts';
 import type { Disk, Engine, StartupObserver } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
-import { openBboltFile } from '../bbolt/source.ts';
+import { openBboltFile } from '../bbolt/reader.ts';
 import { receivedFile } from '../codec/snappb.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -179,10 +179,7 @@ async function isEmpty(disk: Disk, path: string): Promise<boolean> {
   await using file = closing(await disk.open(path, 'read'));
   if ((await file.size()) === 0) return true;
   const reader = await openBboltFile(file);
-  for (const bucket of await reader.buckets()) {
-    for await (const _ of reader.items(bucket)) return false;
-  }
-  return true;
+  return reader.buckets().every((bucket) => reader.items(bucket).next().done);
 }
 
 /**
@@ -231,8 +228,8 @@ async function load(
     const items = (await openBboltFile(file)).all();
     const rows = await replaceRows(engine, {
       items,
-      record(row) {
-        index.add(row);
+      records(batch) {
+        index.addAll(batch);
         startup?.progressed();
       },
       yieldToLoop,

@@ -13,6 +13,7 @@ import { type CheckpointChunk, readCheckpoint, type StoreRevisions } from './ind
 import { isLive, newEntry, recordPut } from './key-index.ts';
 import { visitPages } from './pages.ts';
 import {
+  checkRecordKeyAt,
   firstRowOf,
   isTombstoneAt,
   mainRevisionAt,
@@ -47,7 +48,7 @@ export async function buildIndex(
   const copy = await readCheckpoint(rows, compaction, yieldToLoop);
   const index = copy === null ? new IndexBuilder() : new IndexBuilder(copy);
   const from = copy === null ? keyRecords.from : firstRowOf(copy.revision + 1);
-  await visitPages(rows, { ...keyRecords, from, outlines: true }, (page) => {
+  await visitPages(rows, { ...keyRecords, from, outlines: true, isTransient: true }, (page) => {
     index.addAll(page);
     return yieldToLoop();
   });
@@ -75,6 +76,7 @@ export class IndexBuilder implements KeyIndex {
   /** Indexes a batch of rows in order, without allocating a string for each row key. */
   addAll(rows: PackedRows): void {
     for (let at = 0; at < rows.length; at++) {
+      checkRecordKeyAt(rows, at);
       const main = mainRevisionAt(rows, at);
       const sub = subRevisionAt(rows, at);
       this.#add(main, sub, isTombstoneAt(rows, at), rows.valueAt(at));

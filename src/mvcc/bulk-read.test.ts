@@ -1,13 +1,16 @@
 import { expect, it, vi } from 'vitest';
 import { limits } from '../base/limits.ts';
+import { finish } from '../base/steps.ts';
 import { type Key, NO_LEASE } from '../base/types.ts';
 import { seededRandom } from '../platform/random.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
+import { BulkRead } from './bulk-read.ts';
 import { pairBytes, type RangeResult, readOptions } from './range.ts';
+import { recordRowKey } from './record.ts';
 import { KvStore } from './store.ts';
 
-Object.assign(limits, { rowsCachedPerReadMax: 50 });
+Object.assign(limits, { unsortedReadKeysMax: 50 });
 
 it.each([{}, { revision: 900 }, { limit: 200 }])(
   'a long range with %o reads scattered rows in revision order, and returns them by key',
@@ -48,3 +51,24 @@ it.each([{}, { revision: 900 }, { limit: 200 }])(
     expect(size.bytes).toBe(expected.reduce((sum, kv) => sum + pairBytes(kv), 0));
   },
 );
+
+it('a bulk read orders revisions and sub revisions of any size', () => {
+  const random = seededRandom(2);
+  const anyUpTo = (bits: number) => random.below(2 ** (1 + random.below(bits)));
+  const wanted = Array.from(
+    { length: 2000 },
+    () => [anyUpTo(24) * 2 ** 28 + anyUpTo(3), anyUpTo(20)] as const,
+  );
+  const reads: string[] = [];
+  const get = (key: string) => {
+    reads.push(key);
+    return Buffer.from(key, 'latin1');
+  };
+  const results: Uint8Array[] = [];
+  const bulk = new BulkRead({ get }, results);
+  for (const [main, sub] of wanted) results.push(bulk.next(main, sub));
+  finish(bulk.finish({ bytes: 0 }, 7));
+  const keys = wanted.map(([main, sub]) => recordRowKey(main, sub));
+  expect(results.map((row) => Buffer.from(row).toString('latin1'))).toEqual(keys);
+  expect(reads).toEqual(keys.toSorted());
+});

@@ -1,57 +1,79 @@
 /**
- * Reads the rows of a long range. Scattered rows are read last and in revision order, in which they
- * are stored, so that the backend can read a table block at a time.
+ * Reads the rows of a long range last and in revision order, in which they are stored, so that the
+ * backend reads each table once from front to back.
  */
 
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
-import { type Steps, sorted } from '../base/steps.ts';
+import type { Steps } from '../base/steps.ts';
 import { EMPTY_BYTES, type Revision } from '../base/types.ts';
 import { recordRowKey } from './record.ts';
 
-/** A row that follows the previous key's row within this many revisions is not scattered. */
-const NEARBY_REVISIONS = 16;
+/** The base of the radix sort, which takes a fifth of the time of comparing. */
+const RADIX = 2048;
 
 export class BulkRead {
   readonly #rows: Pick<Rows, 'get' | 'inMemory'>;
   readonly #results: Uint8Array[];
-  readonly #scattered: { readonly main: Revision; readonly sub: number; readonly at: number }[] =
-    [];
-  #previous: Revision = 0;
+  // The unread rows are columns of numbers, because objects would keep the garbage collector busy.
+  readonly #mains: Revision[] = [];
+  readonly #subs: number[] = [];
+  readonly #resultIndexes: number[] = [];
 
   constructor(rows: Pick<Rows, 'get' | 'inMemory'>, results: Uint8Array[]) {
     this.#rows = rows;
     this.#results = results;
   }
 
-  /** Returns the next result. That of a scattered row is a placeholder, which `finish` replaces. */
+  /** Returns the next result. Unless it is in memory, that is a placeholder until `finish`. */
   next(main: Revision, sub: number): Uint8Array {
-    const distance = main - this.#previous;
-    this.#previous = main;
-    if (distance >= 0 && distance <= NEARBY_REVISIONS) return this.#load(main, sub);
     const row = this.#rows.inMemory?.(recordRowKey(main, sub));
     if (row) return row;
-    this.#scattered.push({ main, sub, at: this.#results.length });
+    this.#mains.push(main);
+    this.#subs.push(sub);
+    this.#resultIndexes.push(this.#results.length);
     return EMPTY_BYTES;
   }
 
-  /** Reads the scattered rows, and adds their bytes to `size`. */
+  /** Reads the unread rows, and adds their bytes to `size`. */
   *finish(size: { bytes: number }, stepKeysMax: number): Steps<void> {
-    const rows = yield* sorted(this.#scattered, (a, b) => a.main - b.main || a.sub - b.sub);
-    let count = 0;
-    let stepStart = size.bytes;
-    for (const { main, sub, at } of rows) {
-      const row = this.#load(main, sub);
-      this.#results[at] = row;
-      size.bytes += row.length;
-      if (++count % stepKeysMax !== 0 && size.bytes - stepStart < limits.stepBytesMax) continue;
-      stepStart = size.bytes;
-      yield;
+    let order: Uint32Array = new Uint32Array(this.#mains.length).map((_, i) => i);
+    for (const column of [this.#subs, this.#mains]) {
+      const max = column.reduce((a, b) => Math.max(a, b), 0);
+      for (let unit = 1; unit <= max; unit *= RADIX) {
+        order = sortedByDigit(order, column, unit);
+        yield;
+      }
+    }
+    for (let at = 0; at < order.length; yield) {
+      at += this.#step(order.subarray(at, at + stepKeysMax), size);
     }
   }
 
-  #load(main: Revision, sub: number): Uint8Array {
-    return must(this.#rows.get(recordRowKey(main, sub)), 'every revision of the index has its row');
+  /** Reads the first of `unread`, up to the size of a step. Returns their number. */
+  #step(unread: Uint32Array, size: { bytes: number }): number {
+    const bytesEnd = size.bytes + limits.stepBytesMax;
+    let count = 0;
+    while (count < unread.length && size.bytes < bytesEnd) {
+      const at = unread[count++] as number;
+      const key = recordRowKey(this.#mains[at] as Revision, this.#subs[at] as number);
+      const row = must(this.#rows.get(key), 'every revision of the index has its row');
+      this.#results[this.#resultIndexes[at] as number] = row;
+      size.bytes += row.length;
+    }
+    return count;
   }
+}
+
+/** Sorts indexes into `column` stably, by the digit of their values that is worth `unit`. */
+function sortedByDigit(order: Uint32Array, column: readonly number[], unit: number): Uint32Array {
+  const digits = column.map((value) => (value / unit) & (RADIX - 1));
+  const starts = new Uint32Array(RADIX + 1);
+  for (const digit of digits) (starts[digit + 1] as number)++;
+  for (let digit = 1; digit < RADIX; digit++)
+    (starts[digit] as number) += starts[digit - 1] as number;
+  const sorted = new Uint32Array(order.length);
+  for (const at of order) sorted[(starts[digits[at] as number] as number)++] = at;
+  return sorted;
 }

@@ -9,6 +9,7 @@ import { seededRandom } from '../platform/random.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import type { Event } from './event.ts';
+import { HistoryCache } from './history-cache.ts';
 import { recordRowKey, tombstoneRowKey } from './record.ts';
 import { KvStore } from './store.ts';
 import { WatchHub } from './watch-hub.ts';
@@ -98,4 +99,40 @@ it.each([
   await expect.poll(() => hub.laggingCount).toBe(0);
   expect(hub.eventsSent).toBe(30 * count);
   expect({ scans: scans.calls.length, lookups: lookups.calls.length }).toEqual(expected);
+});
+
+it('watchers share a read through the index only if they want the same events', async () => {
+  const { store } = await open();
+  for (const key of ['a', 'b', 'a']) put(store, key);
+  const reads = vi.spyOn(store, 'fewEventsIn').mock.calls;
+  const hub = new WatchHub(store, { yieldToLoop: noPause, monotonic: () => 0 });
+  const catchUp = async (key: string, from: number) => {
+    const revisions: number[] = [];
+    const deliver = (_: unknown, events: readonly Event[]) =>
+      revisions.push(...events.map(({ revision }) => revision)) > 0;
+    const sink = { deliver, compacted: () => {}, failed: () => {} };
+    const watcher = hub.watch(key as Key, EMPTY_KEY, from, sink);
+    await expect.poll(() => hub.laggingCount).toBe(0);
+    hub.cancel(watcher);
+    return { revisions, reads: reads.length };
+  };
+  expect(await catchUp('a', 2)).toEqual({ revisions: [2, 4], reads: 1 });
+  expect(await catchUp('a', 2)).toEqual({ revisions: [2, 4], reads: 1 });
+  expect(await catchUp('b', 2)).toEqual({ revisions: [3], reads: 2 });
+  expect(await catchUp('a', 3)).toEqual({ revisions: [4], reads: 3 });
+  expect(await catchUp('a', 2)).toEqual({ revisions: [2, 4], reads: 4 });
+  put(store, 'a');
+  expect(await catchUp('a', 2)).toEqual({ revisions: [2, 4, 5], reads: 5 });
+});
+
+it('the last read through the index counts towards the size of the history cache', async () => {
+  const { store } = await open();
+  put(store, 'a', 10_000);
+  const cache = new HistoryCache();
+  const read = vi.fn(() => store.fewEventsIn(ALL, 2, ANY_WORK));
+  for (const bytesMax of [20_000, 5000, 5000]) {
+    cache.ofRange(ALL, { from: 2, to: 2 }, read);
+    cache.shrink(bytesMax);
+  }
+  expect(read).toHaveBeenCalledTimes(2);
 });

@@ -120,9 +120,9 @@ export function pairBytes(kv: EncodedKeyValue | undefined): number {
 
 type Pairs = { readonly rows: Pick<Rows, 'get' | 'inMemory'> };
 
-function listedPairs(rows: Rows, isBulk: boolean): Pairs {
+function listedPairs(rows: Rows, isBulk: boolean, isSorted = false): Pairs {
   const get = (key: RowKey): Uint8Array | null =>
-    rows.getExisting === undefined ? rows.get(key, isBulk) : rows.getExisting(key, isBulk);
+    rows.getExisting?.(key, isBulk, isSorted) ?? rows.get(key, isBulk);
   return { rows: { get, inMemory: (key) => rows.inMemory?.(key) } };
 }
 
@@ -164,7 +164,8 @@ export function* readRange(
   const max = fetchMax(options, plain);
   const expected = Math.min(present, max);
   const isBulk = expected > limits.rowsCachedPerReadMax;
-  const pairs = listedPairs(source.rows, isBulk);
+  const isSorted = plain && !options.keysOnly && expected > limits.unsortedReadKeysMax;
+  const pairs = listedPairs(source.rows, isBulk, isSorted);
   const selection = plain || countOnly ? null : new Selection(pairs, options, size);
   const kvs: EncodedKeyValue[] = [];
   let bulk: BulkRead | null = null;
@@ -194,7 +195,7 @@ export function* readRange(
       size.forecast += Math.ceil(((size.bytes - before) / Math.min(counted, max)) * expected);
     }
     // The first step reads all of its rows, because the forecast needs their size.
-    if (isBulk && !options.keysOnly) bulk ??= new BulkRead(pairs.rows, kvs);
+    if (isSorted) bulk ??= new BulkRead(pairs.rows, kvs);
     selection?.sort();
     yield;
   }

@@ -14,6 +14,7 @@ const LETTER = buckets.key.letter.charCodeAt(0);
 const SEPARATOR = 0x5f;
 const TOMBSTONE = 0x74;
 const LENGTH = 18;
+const NAMED_BY_REVISION = 'a row of bucket key is named by a revision';
 
 /** Position of a change: which request (main), and which change inside the request (sub). */
 interface RecordKey {
@@ -79,13 +80,21 @@ export function parseRecordKey(key: RowKey): RecordKey {
   assert(
     (length === LENGTH || (length === LENGTH + 1 && key.charCodeAt(LENGTH) === TOMBSTONE)) &&
       key.charCodeAt(9) === SEPARATOR,
-    'a row of bucket key is named by a revision',
+    NAMED_BY_REVISION,
   );
   return {
     main: readU64BE(key, 1),
     sub: readU64BE(key, 10),
     tombstone: length === LENGTH + 1,
   };
+}
+
+/** Checks a packed row's key as `parseRecordKey` does. It lacks the bucket's letter. */
+export function checkRecordKeyAt({ bytes, bounds }: PackedRows, at: number): void {
+  const start = bounds[2 * at] as number;
+  const length = (bounds[2 * at + 1] as number) - start + 1;
+  const isTombstone = length === LENGTH + 1 && bytes[start + LENGTH - 1] === TOMBSTONE;
+  assert((length === LENGTH || isTombstone) && bytes[start + 8] === SEPARATOR, NAMED_BY_REVISION);
 }
 
 // This and the next two functions parse one field of a packed row's key in place.

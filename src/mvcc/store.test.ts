@@ -672,7 +672,7 @@ it('the store marks large ranges and key size scans as bulk reads for the row ca
     [() => store.keySizes(all), true],
   ] as const) {
     read();
-    expect(getExisting).toHaveBeenLastCalledWith(expect.any(String), isBulk);
+    expect(getExisting.mock.lastCall?.at(1)).toBe(isBulk);
   }
 });
 

@@ -3,8 +3,8 @@
  *
  * Small writes and directory lookups run on the event loop: they usually hit the kernel's caches,
  * which is faster than using a thread. Reads, syncs and large writes use the thread pool, except
- * `syncNow`. Errors are never retried. The owner stops the member, because the contents of the
- * device are unknown after a failed fsync.
+ * `readNow` and `syncNow`. Errors are never retried. The owner stops the member, because the
+ * contents of the device are unknown after a failed fsync.
  */
 
 import fs, { constants } from 'node:fs';
@@ -143,6 +143,17 @@ function isUnsupported(cause: unknown): boolean {
   return ['EINVAL', 'ENOTSUP'].includes(errorCode(cause) ?? '');
 }
 
+/** Fills `target` from `offset` on. Returns the number of bytes, which is less only at the end. */
+export function readFully(fd: number, offset: number, target: Uint8Array): number {
+  let filled = 0;
+  while (filled < target.length) {
+    const bytes = fs.readSync(fd, target, filled, target.length - filled, offset + filled);
+    if (bytes === 0) break;
+    filled += bytes;
+  }
+  return filled;
+}
+
 class SystemFile implements DiskFile {
   readonly #fd: number;
   /**
@@ -180,6 +191,10 @@ class SystemFile implements DiskFile {
       filled += bytesRead;
     }
     return bytes.subarray(0, filled);
+  }
+
+  readNow(offset: number, target: Uint8Array): number {
+    return readFully(this.#fd, offset, target);
   }
 
   write(offset: number, bytes: Uint8Array): void {

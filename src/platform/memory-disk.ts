@@ -340,6 +340,12 @@ function memoryFile(
       enter('read');
       return node.read(offset, offset + length);
     },
+    readNow: (offset, target) => {
+      enter('read');
+      const bytes = node.read(offset, offset + target.length);
+      target.set(bytes);
+      return bytes.length;
+    },
     write,
     writeLarge: async (offset, bytes) => write(offset, bytes),
     sync: async () => syncNow(),

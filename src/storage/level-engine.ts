@@ -93,8 +93,8 @@ export class LevelEngine implements RepairableEngine {
     return this.#current.database.get(key);
   }
 
-  readAhead(key: RowKey): Uint8Array | null {
-    return this.#current.database.readAhead(key);
+  readAhead(key: RowKey, isSorted = false): Uint8Array | null {
+    return this.#current.database.readAhead(key, isSorted);
   }
 
   describe(key: RowKey): RowSummary | null {
@@ -173,7 +173,7 @@ export class LevelEngine implements RepairableEngine {
     };
     return {
       get: (key) => database.get(key),
-      readAhead: (key) => database.readAhead(key),
+      readAhead: (key, isSorted) => database.readAhead(key, isSorted),
       describe: (key) => database.describe(key),
       write: (batch) => database.write(batch),
       scan: (range) => database.scan(range),

@@ -1,12 +1,15 @@
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { noise, scratch } from '../../test/storage/rows.ts';
+import { limits } from '../base/limits.ts';
 import { recordRowKey } from '../mvcc/record.ts';
 import { seededRandom } from '../platform/random.ts';
 import { LevelEngine } from './level-engine.ts';
 import { ReadAhead } from './read-ahead.ts';
 import { RowTable } from './rows.ts';
+import { ValueFiles } from './value-files.ts';
 
 function revisions(from: number, count: number, bytesOf: (i: number) => number = () => 60) {
   return Array.from({ length: count }, (_, i) => ({
@@ -29,11 +32,29 @@ async function engineWith(...batches: ReturnType<typeof revisions>[]) {
 }
 
 /** How many of the rows were read ahead. None of them may be wrong. */
-function hits(engine: LevelEngine, rows: ReturnType<typeof revisions>): number {
-  const found = rows.map(({ key, value }) => ({ value, read: engine.readAhead(key) }));
+function hits(engine: LevelEngine, rows: ReturnType<typeof revisions>, isSorted = false): number {
+  const found = rows.map(({ key, value }) => ({ value, read: engine.readAhead(key, isSorted) }));
   const read = found.filter((row) => row.read !== null);
   expect(read.filter((row) => !row.value.equals(row.read as Uint8Array))).toEqual([]);
   return read.length;
+}
+
+async function flipBitOf(value: Buffer, path: string, files: RegExp): Promise<void> {
+  for (const name of await readdir(path, { recursive: true })) {
+    if (!files.test(name)) continue;
+    const bytes = await readFile(join(path, name));
+    const at = bytes.indexOf(value);
+    if (at < 0) continue;
+    bytes.writeUInt8(bytes.readUInt8(at) ^ 1, at);
+    await writeFile(join(path, name), bytes, { flag: 'r+' });
+  }
+}
+
+/** A second reader of an engine's tables. */
+async function readAheadIn(path: string): Promise<ReadAhead> {
+  const names = await readdir(path, { recursive: true });
+  const database = join(path, String(names.find((name) => name.includes('MANIFEST'))), '..');
+  return new ReadAhead(database, new ValueFiles(database, false));
 }
 
 it('read-ahead serves sequentially read records across LevelDB blocks and tables', async () => {
@@ -55,10 +76,65 @@ it('read-ahead loads no block for non-sequential reads', async () => {
   expect(hits(engine, rows.toReversed())).toBe(0);
 });
 
-it('read-ahead does not serve large values', async () => {
-  const rows = revisions(1, 100, () => 2000);
+it('read-ahead serves sorted reads in any order, and from overlapping tables', async () => {
+  const rows = revisions(1, 3000);
+  const { engine } = await engineWith(...[0, 1, 2].map((n) => rows.filter((_, i) => i % 3 === n)));
+  const random = seededRandom(1);
+  const shuffled = rows.toSorted(() => random.below(3) - 1);
+  for (const order of [rows, rows.toReversed(), shuffled])
+    expect(hits(engine, order, true)).toBe(3000);
+});
+
+it('read-ahead leaves the rows of the memtable to LevelDB, and still serves older ones', async () => {
+  const [rows, newer] = [revisions(1, 300), revisions(1000, 300)];
   const { engine } = await engineWith(rows);
-  expect(hits(engine, rows)).toBe(0);
+  await engine.write(newer);
+  expect(
+    hits(
+      engine,
+      rows.flatMap((row, i) => [newer[i] ?? row, row]),
+      true,
+    ),
+  ).toBe(300);
+});
+
+it('read-ahead serves large values, but not a damaged one', async () => {
+  const rows = revisions(1, 100, () => 2000);
+  const { engine, path } = await engineWith(rows);
+  const table = await RowTable.open(engine);
+  expect(hits(engine, rows, true)).toBe(100);
+  const victim = rows[50] as (typeof rows)[number];
+  await flipBitOf(victim.value, path, /large\/\d+$/);
+  expect(hits(engine, rows, true)).toBe(99);
+  expect(() => table.getExisting(victim.key, false, true)).toThrow('checksum');
+});
+
+it('a list gets the right values while their files are collected', async () => {
+  const rows = revisions(1, 2000, () => 1500);
+  const { engine, path } = await engineWith(rows);
+  const table = await RowTable.open(engine, { cacheBytes: 1024 });
+  const kept = rows.filter((_, i) => i % 4 === 0);
+  const wrongOf = (some: typeof rows) =>
+    some.filter(({ key, value }) => !value.equals(table.getExisting(key, true, true) as Buffer));
+  const valueFiles = async () =>
+    (await readdir(path, { recursive: true })).filter((name) => /large\/\d+$/.test(name));
+  expect(wrongOf(kept.slice(0, 100))).toEqual([]);
+  const before = await valueFiles();
+
+  let isCollected = false;
+  const deletions = rows.filter((_, i) => i % 4 > 0).map(({ key }) => ({ key, value: null }));
+  const collecting = engine.write(deletions).finally(() => (isCollected = true));
+  for (let at = 0; !isCollected; at = (at + 10) % kept.length) {
+    expect(wrongOf(kept.slice(at, at + 10))).toEqual([]);
+    await setImmediate();
+  }
+  await collecting;
+  expect(await valueFiles()).not.toEqual(expect.arrayContaining(before));
+  // The table still has the old pointers, and no descriptor of their file may be left.
+  expect(hits(engine, kept, true)).toBe(0);
+  expect(wrongOf(kept)).toEqual([]);
+  await engine.compact();
+  expect(wrongOf(kept)).toEqual([]);
 });
 
 it('read-ahead serves nothing from a damaged block', async () => {
@@ -66,14 +142,7 @@ it('read-ahead serves nothing from a damaged block', async () => {
   const { engine, path } = await engineWith(rows);
   const table = await RowTable.open(engine);
   const victim = rows[1500] as (typeof rows)[number];
-  for (const name of await readdir(path, { recursive: true })) {
-    if (!name.endsWith('.ldb')) continue;
-    const bytes = await readFile(join(path, name));
-    const at = bytes.indexOf(victim.value);
-    if (at < 0) continue;
-    bytes.writeUInt8(bytes.readUInt8(at) ^ 1, at);
-    await writeFile(join(path, name), bytes, { flag: 'r+' });
-  }
+  await flipBitOf(victim.value, path, /\.ldb$/);
   expect(hits(engine, rows.slice(0, 1400))).toBeGreaterThan(1300);
   expect(hits(engine, rows.slice(1400, 1501))).toBeLessThan(100);
   expect(() => table.getExisting(victim.key, false)).toThrow('checksum');
@@ -90,18 +159,35 @@ it('read-ahead treats a removed table as a miss, but reports an unreadable one',
   expect(() => hits(engine, rows)).toThrow('EISDIR');
 });
 
-it('read-ahead drops the block index of a table that LevelDB has deleted', async () => {
-  const rows = revisions(1, 1000);
+it('read-ahead drops the cursor of a table that LevelDB has deleted', async () => {
+  const rows = revisions(1, 3000);
   const { engine, path } = await engineWith();
-  const names = await readdir(path, { recursive: true });
-  const manifest = String(names.find((name) => name.includes('MANIFEST')));
-  const readAhead = new ReadAhead(join(path, manifest, '..'));
+  const readAhead = await readAheadIn(path);
+  const sizes = new Set<number>();
   for (let round = 0; round < 3; round++) {
     await engine.write(rows);
     await engine.compact();
-    expect(rows.filter(({ key }) => readAhead.get(key) !== null).length).toBeGreaterThan(400);
-    expect(readAhead.cachedIndexes).toBe(1);
+    expect(rows.filter(({ key }) => readAhead.get(key, true) !== null).length).toBeGreaterThan(
+      2990,
+    );
+    sizes.add(readAhead.bytes);
   }
+  expect([...sizes]).toEqual([expect.toSatisfy((bytes) => bytes > 0)]);
+});
+
+it('read-ahead keeps its cursors within their budget', async () => {
+  const batches = [1, 1000, 2000].map((from) => revisions(from, 500));
+  const { path } = await engineWith(...batches);
+  const bytesAfterList = async (): Promise<number> => {
+    const readAhead = await readAheadIn(path);
+    expect(batches.flat().filter(({ key }) => readAhead.get(key, true) === null)).toEqual([]);
+    return readAhead.bytes;
+  };
+  const unlimited = await bytesAfterList();
+  const { tableCursorBytesMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { tableCursorBytesMax }));
+  Object.assign(limits, { tableCursorBytesMax: unlimited / 2 });
+  expect(await bytesAfterList()).toBeLessThanOrEqual(unlimited / 2);
 });
 
 it('read-ahead matches a reference model while LevelDB writes and compacts tables', async () => {

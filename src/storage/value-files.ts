@@ -95,6 +95,11 @@ export class ValueFiles {
     return bytes;
   }
 
+  /** Whether a file is still in use. Reading another would keep it open after its removal. */
+  has(number: number): boolean {
+    return this.#files.has(number);
+  }
+
   /** The numbers of the files that are missing or truncated. */
   incomplete(): ReadonlySet<number> {
     const isShort = ({ number, bytes }: ValueFile): boolean =>
@@ -113,7 +118,7 @@ export class ValueFiles {
   }
 
   /** Queues a value and returns its pointer. The value must not change until it is written. */
-  append(key: Buffer, value: Uint8Array): Pointer {
+  append(key: Buffer, value: Uint8Array, checksum: number = checksumOnce(value)): Pointer {
     this.#tail ??= {
       file: this.#add(++this.#lastNumber, 0, 0),
       handle: null,
@@ -128,7 +133,7 @@ export class ValueFiles {
     const offset = file.bytes + header.length;
     file.bytes += header.length + value.length;
     file.liveBytes += header.length + value.length;
-    return { file: file.number, offset, length: value.length, checksum: checksumOnce(value) };
+    return { file: file.number, offset, length: value.length, checksum };
   }
 
   /** Accounts a value as garbage, because its record is being replaced or deleted. */

@@ -1,12 +1,13 @@
 /** Reads values from value files and verifies them against the checksums in their pointers. */
 
-import { closeSync, openSync, readSync } from 'node:fs';
+import { closeSync, openSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { allocate } from '../base/copy-pool.ts';
 import { crc32c } from '../base/crc32c.ts';
 import { limits } from '../base/limits.ts';
+import { readFully } from '../platform/disk.ts';
 import { corrupt, readError } from './errors.ts';
 import { readAtLeast } from './leveldb-format/tables.ts';
 import type { Pointer } from './record.ts';
@@ -21,7 +22,7 @@ export function valueFilePath(database: string, file: number): string {
   return join(database, VALUES_DIRECTORY, String(file));
 }
 
-/** Checksums a large value. zlib's CRC-32 is several times faster than a table-driven CRC-32C. */
+/** Checksums a large value. The format uses zlib's CRC-32 here, and CRC-32C elsewhere. */
 export function valueChecksum(value: Uint8Array): number {
   return crc32(value);
 }
@@ -67,12 +68,8 @@ export class RandomReader {
     const { file, offset, length } = pointer;
     const value = allocate(length);
     try {
-      const descriptor = this.#descriptorOf(file);
-      for (let at = 0; at < length;) {
-        const bytes = readSync(descriptor, value, at, length - at, offset + at);
-        if (bytes === 0)
-          throw corrupt(valueFilePath(this.#database, file), 'the file is truncated');
-        at += bytes;
+      if (readFully(this.#descriptorOf(file), offset, value) < length) {
+        throw corrupt(valueFilePath(this.#database, file), 'the file is truncated');
       }
     } catch (error) {
       throw readError(valueFilePath(this.#database, file), error);

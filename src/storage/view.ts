@@ -7,12 +7,12 @@
 
 import { bisect } from '../base/bisect.ts';
 import { reusing } from '../base/copy-pool.ts';
-import { crc32c, crc32cMoving } from '../base/crc32c.ts';
+import { crc32c } from '../base/crc32c.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
 import type { Row, RowRange, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
-import { corrupt, EngineError, isCorrupt } from './errors.ts';
+import { EngineError, isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
 import type { Entries } from './leveldb-format/entries.ts';
 import { loggedEntries } from './leveldb-format/log.ts';
@@ -26,14 +26,13 @@ import {
   pointerOf,
   storedKey,
   TRAILER_BYTES,
+  verifyRecord,
 } from './record.ts';
 import { SequentialReader } from './value-reader.ts';
 
 export const ALL_ROWS: KeyRange = { from: '', to: '\xff\xff\xff' };
 /** Target size of the large values that are read per step. */
 const BYTES_PER_STEP = 128 * 1024;
-const CHECKSUM_BYTES = 4;
-const MISMATCH = 'a record does not match its checksum';
 
 /** Throttles a scan: it is awaited after each step with the bytes read, and rejects to abort. */
 export type Pace = (bytes: number) => Promise<void>;
@@ -200,41 +199,38 @@ export class View {
       isTransient: range.isTransient === true,
     };
     const { runs, batches } = this.#pinned;
-    for await (const all of newestEntries(
+    for await (const entries of newestEntries(
       this.#path,
       runs,
       stored,
       loggedEntries(batches, stored),
     )) {
-      const entries = all.withoutDeletions();
-      if (entries.length > 0) yield this.#unseal(entries, prefix, check);
+      if (entries.length > entries.deletions) yield this.#unseal(entries, prefix, check);
     }
     check.end();
   }
 
-  /** Verifies records and removes their trailers in place. */
+  /** Verifies records, and removes their trailers and all deletions in place. */
   #unseal(entries: Entries, prefix: string, check: DigestCheck): Chunk {
-    const { bytes, view } = entries.memory;
-    const prefixSum = crc32c(storedKey(prefix)) | 0;
-    // Copy the bounds, because the loop changes them. `entries` may be a view of a larger
-    // `Entries`, in which our last bound is also the start of the next entry.
-    const bounds = entries.bounds.slice(0, 2 * entries.length + 1);
+    const { bytes } = entries.memory;
+    const prefixSum = crc32c(storedKey(prefix));
+    const bounds = new Uint32Array(2 * (entries.length - entries.deletions) + 1);
     const pointers = new Map<number, Pointer>();
-    let keyStart = bounds[0] as number;
-    for (let at = 0; at < entries.length; at++) {
-      const start = bounds[2 * at + 1] as number;
-      const end = bounds[2 * at + 2] as number;
-      const shift = at * TRAILER_BYTES;
-      if (end - start < TRAILER_BYTES) throw corrupt(this.#path, MISMATCH);
+    let filled = entries.bounds[0] as number;
+    bounds[0] = filled;
+    for (let at = 0, row = 0; at < entries.length; at++) {
+      if (entries.isDeletedAt(at)) continue;
+      const keyStart = entries.bounds[2 * at] as number;
+      const start = entries.bounds[2 * at + 1] as number;
+      const end = entries.bounds[2 * at + 2] as number;
+      const keySum = crc32c(bytes, prefixSum, keyStart, start);
+      check.add(keySum, verifyRecord(this.#path, keySum, bytes, start, end));
       const pointer = pointerOf(bytes, end);
-      if (pointer !== null) pointers.set(at, pointer);
-      const keySum = crc32cMoving(view, prefixSum, keyStart, start, shift);
-      const sum = crc32cMoving(view, keySum, start, end - CHECKSUM_BYTES, shift);
-      if (sum !== view.getInt32(end - CHECKSUM_BYTES, true)) throw corrupt(this.#path, MISMATCH);
-      check.add(keySum, sum);
-      bounds[2 * at + 1] = start - shift;
-      bounds[2 * at + 2] = end - shift - TRAILER_BYTES;
-      keyStart = end;
+      if (pointer !== null) pointers.set(row, pointer);
+      bytes.copyWithin(filled, keyStart, end - TRAILER_BYTES);
+      bounds[2 * row + 1] = filled + start - keyStart;
+      filled += end - TRAILER_BYTES - keyStart;
+      bounds[2 * ++row] = filled;
     }
     return { rows: new PackedRows(prefix, bytes, bounds), pointers };
   }

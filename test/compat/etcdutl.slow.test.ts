@@ -177,16 +177,16 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     const folder = join(dir, 'rows');
     const { code } = await ours(['snapshot', 'restore', snapshot, '--data-dir', folder]);
     expect(code).toBe(0);
-    const reader = await BboltReader.open(sourceOf(await readFile(snapshot)));
+    const reader = BboltReader.open(sourceOf(await readFile(snapshot)));
     const engine = await LevelEngine.open(join(folder, 'member/snap/db'));
     try {
-      const found = await reader.buckets();
+      const found = reader.buckets();
       for (const bucket of allBuckets) {
         if (['meta', 'members', 'members_removed'].includes(bucket.name)) continue;
         const expected: [string, string][] = [];
         const source = found.find(({ name }) => name === bucket.name);
         if (source === undefined) throw new Error(`no bucket ${bucket.name}`);
-        for await (const items of reader.items(source)) {
+        for (const items of reader.items(source)) {
           for (const { key, value } of items) expected.push([key, hexOf(value)]);
         }
         const rows = await engine.scan({ ...bucketRange(bucket), limit: expected.length + 1 });

@@ -118,14 +118,14 @@ async function addLearner(etcd: Server): Promise<MemberId> {
 async function sentTo(learner: MemberId, etcd: Server, body: Buffer): Promise<Sent> {
   const { header } = await ask(etcd, 'Cluster/MemberList', {});
   const voter = BigInt((header as { member_id: string }).member_id) as MemberId;
-  const reader = await BboltReader.open(sourceOf(body));
+  const reader = BboltReader.open(sourceOf(body));
   const meta = must(
-    (await reader.buckets()).find(({ name }) => name === 'meta'),
+    reader.buckets().find(({ name }) => name === 'meta'),
     'meta',
   );
   const rows = new Map<string, Uint8Array>();
-  for await (const items of reader.items(meta)) {
-    for (const { key, value } of items) rows.set(key, value);
+  for (const items of reader.items(meta)) {
+    for (const { key, value } of items) rows.set(key, Buffer.from(value));
   }
   const number = (name: string): number =>
     Number(Buffer.from(rows.get(name) ?? Buffer.alloc(8)).readBigUInt64BE(0));

@@ -44,9 +44,9 @@ const DETERMINISTIC = [
 ];
 const PURE_GLOBALS = `undefined Array ArrayBuffer BigInt Buffer DataView Error JSON Map Math Number
   Object Promise RegExp Set SharedArrayBuffer String TextDecoder Uint8Array Uint32Array Int32Array
-  Float64Array WebAssembly AbortSignal Event SuppressedError`.split(/\s+/);
-/** Used only for a hash. */
-const PURE_IMPORTS = ['replica/apply/members.ts: node:crypto'];
+  Float64Array AbortSignal Event SuppressedError`.split(/\s+/);
+/** Used only for hashes. */
+const PURE_IMPORTS = ['base/crc32c.ts: node:zlib', 'replica/apply/members.ts: node:crypto'];
 /** Everything else uses the `Clock` and `Random` ports, so that it can be simulated. */
 const TIMER_OWNERS = [
   'kit/simulation/escapes.ts',

@@ -1,7 +1,10 @@
 /** An in-memory byte source for code that reads files. */
 export function sourceOf(bytes: Uint8Array) {
   return {
-    read: (offset: number, length: number): Promise<Uint8Array> =>
-      Promise.resolve(bytes.subarray(offset, offset + length)),
+    readNow(offset: number, target: Uint8Array): number {
+      const part = bytes.subarray(offset, offset + target.length);
+      target.set(part);
+      return part.length;
+    },
   };
 }

@@ -19,7 +19,7 @@ interface Hashing {
 export function hashOfFile(path: string, hashing: Hashing): Promise<HashResult> {
   return withFile(path, async (file) => {
     const reader = await openSnapshot(file);
-    return hashOf(await openFileRows(reader, [buckets.meta], hashing.advance), hashing);
+    return hashOf(openFileRows(reader, [buckets.meta], hashing.advance), hashing);
   });
 }
 

@@ -9,7 +9,8 @@ import { errorMessage } from '../../base/errors.ts';
 import type { DiskFile } from '../../base/ports.ts';
 import { readMeta } from '../../bbolt/format.ts';
 import type { BboltReader } from '../../bbolt/reader.ts';
-import { openBboltFile } from '../../bbolt/source.ts';
+import { openBboltFile } from '../../bbolt/reader.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
 import { pathError } from '../commands/files.ts';
 
@@ -21,7 +22,7 @@ interface SnapshotFile {
 /** A snapshot ends with the SHA-256 of all that comes before. */
 export const HASH_BYTES = 32;
 const SECTOR_BYTES = 512;
-const READ_BYTES = 1024 * 1024;
+const READ_BYTES = 256 * 1024;
 const FIRST_BYTES = 4096;
 const META_PAGES = 2;
 const MAGIC = 0xed0c_daed;
@@ -62,8 +63,9 @@ export async function checkHash(
   }
   const hash = createHash('sha256');
   const end = bytes - HASH_BYTES;
-  for (let at = 0; at < end;) {
-    const chunk = await file.read(at, Math.min(READ_BYTES, end - at));
+  const memory = Buffer.allocUnsafeSlow(READ_BYTES);
+  for (let at = 0; at < end; await yieldToLoop()) {
+    const chunk = memory.subarray(0, file.readNow(at, memory.subarray(0, end - at)));
     if (chunk.length === 0) throw new Error('the snapshot was truncated while it was read');
     hash.update(chunk);
     at += chunk.length;

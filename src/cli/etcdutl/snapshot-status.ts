@@ -53,11 +53,11 @@ async function statusOf(
   advance: (bytes: number) => void,
 ): Promise<SnapshotStatus> {
   const walk: Walk = { hash: 0, revision: 0, records: 0, live: new Set(), version: '' };
-  const found = await bucketsOf(reader);
+  const found = checked(() => reader.buckets());
   await requireBuckets(found);
   for (const bucket of found) {
     walk.hash = crc32c(Buffer.from(bucket.name, 'latin1'), walk.hash);
-    await walkBucket(reader, bucket, walk, advance);
+    walkBucket(reader, bucket, walk, advance);
   }
   return {
     hash: walk.hash,
@@ -77,9 +77,10 @@ interface Walk {
   version: string;
 }
 
-async function bucketsOf(reader: BboltReader): Promise<readonly BboltBucket[]> {
+/** Reports a failure of `read` as one of etcd's integrity check. */
+function checked<T>(read: () => T): T {
   try {
-    return await reader.buckets();
+    return read();
   } catch (error) {
     throw new Error(integrityText(error), { cause: error });
   }
@@ -93,17 +94,15 @@ async function requireBuckets(found: readonly BboltBucket[]): Promise<void> {
   for await (const _ of rowsIn({ items: items(), yieldToLoop: async () => {} }));
 }
 
-async function walkBucket(
+function walkBucket(
   reader: BboltReader,
   bucket: BboltBucket,
   walk: Walk,
   advance: (bytes: number) => void,
-): Promise<void> {
+): void {
   const leaves = reader.items(bucket);
   for (;;) {
-    const leaf = await leaves.next().catch((error: unknown) => {
-      throw new Error(integrityText(error), { cause: error });
-    });
+    const leaf = checked(() => leaves.next());
     if (leaf.done === true) return;
     for (const item of leaf.value) addItem(walk, bucket.name, item);
     advance(leaf.value.end - leaf.value.start);

@@ -254,6 +254,7 @@ export class MachineDisk {
     return {
       size: () => slowly(0, () => file.size()),
       read: (offset, length) => slowly(0.5, () => file.read(offset, length)),
+      readNow: (offset, target) => file.readNow(offset, target),
       write: (offset, bytes) => {
         this.#mayFail(proc);
         file.write(offset, bytes);

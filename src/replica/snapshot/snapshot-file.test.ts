@@ -60,8 +60,8 @@ it('a peer snapshot has the metadata and membership from the moment at which it 
     clientURLs: ['http://127.0.0.1:2379'],
   });
   expect(JSON.parse(raftAttributes.Value)).toEqual({ peerURLs: ['http://127.0.0.1:2380'] });
-  const reader = await BboltReader.open(sourceOf(await bytesOf(image.read())));
-  const buckets = await reader.buckets();
+  const reader = BboltReader.open(sourceOf(await bytesOf(image.read())));
+  const buckets = reader.buckets();
   expect(buckets.map(({ name }) => name)).toEqual(allBuckets.map(({ name }) => name));
   await image.close();
   await lone.close();
@@ -84,11 +84,11 @@ it('a snapshot file streams fixed-size chunks that add up to the announced size,
   await engine.write([{ key: 'k9' as RowKey, value: null }]);
   const [first, second] = [await bytesOf(image.read()), await bytesOf(image.read())];
   expect(second.equals(first)).toBe(true);
-  const reader = await BboltReader.open(sourceOf(first));
+  const reader = BboltReader.open(sourceOf(first));
   const found = new Map<string, Uint8Array>();
-  for (const bucket of await reader.buckets()) {
-    for await (const items of reader.items(bucket)) {
-      for (const { key, value } of items) found.set(bucket.name + key, value);
+  for (const bucket of reader.buckets()) {
+    for (const items of reader.items(bucket)) {
+      for (const { key, value } of items) found.set(bucket.name + key, Buffer.from(value));
     }
   }
   expect(found.size).toBe(5001);

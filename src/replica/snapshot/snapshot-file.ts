@@ -25,7 +25,7 @@ import {
 } from '../../base/buckets.ts';
 import { limits } from '../../base/limits.ts';
 import { PackedRows } from '../../base/packed-rows.ts';
-import type { Engine, EngineSnapshot, Replacement, Row, SnapshotImage } from '../../base/ports.ts';
+import type { Engine, EngineSnapshot, Replacement, SnapshotImage } from '../../base/ports.ts';
 import type { BucketItems } from '../../bbolt/reader.ts';
 import {
   type BboltTotals,
@@ -166,7 +166,7 @@ async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Prom
   for (const bucket of allBuckets) {
     if (LARGE.includes(bucket)) continue;
     counting.bucket(bucket.name);
-    for await (const rows of view.walk(bucketRange(bucket))) {
+    for await (const rows of walkBucket(view, bucket)) {
       counting.putRows(rows);
       count(small, rows);
       await pace();
@@ -186,6 +186,10 @@ async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Prom
   return { root, pages: root + rootPagesMax(withV2 ? [...names, V2_BUCKET] : names) };
 }
 
+function walkBucket(view: EngineSnapshot, bucket: Bucket): AsyncGenerator<PackedRows> {
+  return view.walk({ ...bucketRange(bucket), isTransient: true });
+}
+
 async function storedTotals(view: EngineSnapshot): Promise<RowTotals | null> {
   const [row] = await view.scan({ from: TOTALS_ROW, to: TOTALS_ROW_END, limit: 1 });
   return decodeTotals(row?.value ?? null);
@@ -198,7 +202,7 @@ async function storedTotals(view: EngineSnapshot): Promise<RowTotals | null> {
 async function countLarge(view: EngineSnapshot, pace: Pace): Promise<Counted> {
   const totals: Counted = { rows: 0, bytes: 0 };
   for (const bucket of LARGE) {
-    for await (const rows of view.walk(bucketRange(bucket))) {
+    for await (const rows of walkBucket(view, bucket)) {
       count(totals, rows);
       await pace();
     }
@@ -231,7 +235,7 @@ async function* chunksOf(
   const writer = new BboltWriter({ totals, write: (bytes) => chunker.add(bytes) });
   for (const bucket of allBuckets) {
     writer.bucket(bucket.name);
-    for await (const rows of view.walk(bucketRange(bucket))) {
+    for await (const rows of walkBucket(view, bucket)) {
       writer.putRows(rows);
       yield* chunker.takeFull();
       await pace();
@@ -288,10 +292,10 @@ export interface RowLoad {
   readonly items: AsyncIterable<BucketItems>;
   readonly without?: readonly Bucket[];
   /**
-   * Called for each record of the `key` bucket, in revision order. This lets the caller build the
-   * MVCC key index, for example, without reading the data again.
+   * Called for each batch of the `key` bucket, in revision order, which is valid only during the
+   * call. This lets the caller build the MVCC key index without reading the data again.
    */
-  readonly record?: (row: Row) => void;
+  readonly records?: (rows: PackedRows) => void;
   /**
    * Awaited after each batch is loaded, so that the event loop can run. It gets the batch's size.
    */
@@ -346,7 +350,7 @@ export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
     // Skip unknown buckets, such as those left by older etcd versions.
     if (bucket === undefined || without.includes(bucket)) continue;
     const rows = new PackedRows(bucket.letter, items.bytes, items.bounds);
-    if (bucket === buckets.key) for (const row of rows) load.record?.(row);
+    if (bucket === buckets.key) load.records?.(rows);
     yield rows;
     await yieldToLoop(rows.end - rows.start);
   }

@@ -249,7 +249,7 @@ describe('a snapshot file', () => {
       };
       const rows = rowsIn({
         items: buckets() as never,
-        record: ({ key }) => seen.recorded.push(key),
+        records: (batch) => seen.recorded.push(batch.keyAt(0)),
         yieldToLoop: async (bytes) => void seen.bytes.push(bytes),
       });
       for await (const { prefix } of rows) seen.yielded.push(prefix);

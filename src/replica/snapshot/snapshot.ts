@@ -12,18 +12,13 @@ import { metaRows } from '../../base/buckets.ts';
 import { closing } from '../../base/closing.ts';
 import { errorMessage } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import {
-  type Disk,
-  isDamage,
-  type Replacement,
-  type Row,
-  type StagedRows,
-} from '../../base/ports.ts';
+import type { PackedRows } from '../../base/packed-rows.ts';
+import { type Disk, isDamage, type Replacement, type StagedRows } from '../../base/ports.ts';
 import { reached } from '../../base/rare-states.ts';
 import { orAborted } from '../../base/signals.ts';
 import { hexId, type MemberId } from '../../base/types.ts';
 import { isInOrder, peekHead, readInOrder } from '../../bbolt/in-order.ts';
-import { openBboltFile } from '../../bbolt/source.ts';
+import { openBboltFile } from '../../bbolt/reader.ts';
 import { receivedFile } from '../../codec/snappb.ts';
 import { effective } from '../../config/start.ts';
 import { IndexBuilder } from '../../mvcc/build-index.ts';
@@ -282,7 +277,7 @@ export async function loadPeerSnapshot(
       if (!isReceived) signal.throwIfAborted();
     };
     const index = new IndexBuilder();
-    const load = { record: (row: Row) => index.add(row), yieldToLoop };
+    const load = { records: (rows: PackedRows) => index.addAll(rows), yieldToLoop };
     const { head, all } = await peekHead(untilAborted(body, signal));
     if (isInOrder(head))
       replacement = await replaceRows(engine, { ...load, items: readInOrder(all) });

@@ -119,11 +119,11 @@ async function imageOf(output: TestOutput): Promise<Buffer> {
 }
 
 async function shown(image: Buffer): Promise<readonly string[]> {
-  const reader = await BboltReader.open(sourceOf(image));
+  const reader = BboltReader.open(sourceOf(image));
   const lines: string[] = [];
-  for (const bucket of await reader.buckets()) {
+  for (const bucket of reader.buckets()) {
     lines.push(bucket.name);
-    for await (const items of reader.items(bucket)) {
+    for (const items of reader.items(bucket)) {
       for (const { key, value } of items) lines.push(`${bucket.name}/${key}=${value.length}`);
     }
   }

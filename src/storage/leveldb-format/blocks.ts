@@ -31,6 +31,11 @@ export class BlockIndex {
     return this.#entries.length;
   }
 
+  get memoryBytes(): number {
+    const { memory, bounds, versions } = this.#entries;
+    return memory.bytes.length + bounds.byteLength + versions.byteLength;
+  }
+
   /** Whether the keys of this block, and of all before it, are known to be below `key`. */
   isBelow(at: number, key: Buffer): boolean {
     const { memory, bounds } = this.#entries;
@@ -57,22 +62,101 @@ export function verifyBlock(bytes: Buffer, start: number, end: number): void {
   }
 }
 
+/** Steps through the entries of blocks in place. What it shows is valid until it moves. */
+export class BlockCursor {
+  readonly #decompressor = new Decompressor();
+  block: Memory = memoryOf(Buffer.alloc(0));
+  /** The entry's internal key. The next key is prefix-compressed against it. */
+  key: Memory = memoryOf(Buffer.alloc(KEY_BUFFER_BYTES));
+  /** The length of `key` without its 8-byte suffix. */
+  keyBytes = -1;
+  /** Whether the entry is an older version of the previous one, which may be in another block. */
+  isSameKey = false;
+  valueStart = 0;
+  valueEnd = 0;
+  #entriesEnd = 0;
+
+  get memoryBytes(): number {
+    return this.key.bytes.length + this.#decompressor.memoryBytes;
+  }
+
+  get isDeletion(): boolean {
+    return this.key.bytes[this.keyBytes] === 0;
+  }
+
+  /** Verifies a raw block, and moves to before its first entry. */
+  enter(raw: Buffer): void {
+    this.block = this.#decompressor.unpack(raw);
+    const { bytes } = this.block;
+    const restarts = bytes.length < 4 ? -1 : bytes.readUInt32LE(bytes.length - 4);
+    this.#entriesEnd = bytes.length - 4 - restarts * 4;
+    this.valueEnd = 0;
+    if (restarts < 0 || this.#entriesEnd < 0) throw damaged('truncated block');
+  }
+
+  /** Moves to the next entry. At the end of the block, it stays and returns false. */
+  next(): boolean {
+    let at = this.valueEnd;
+    if (at >= this.#entriesEnd) return false;
+    const block = this.block.bytes;
+    let shared = block[at++] as number;
+    let added = block[at++] as number;
+    let valueBytes = block[at++] as number;
+    if ((shared | added | valueBytes) >= 0x80) {
+      const numbers = new Varints(block, at - 3);
+      shared = numbers.next();
+      added = numbers.next();
+      valueBytes = numbers.next();
+      at = numbers.at;
+    }
+    const keyBytes = shared + added - VERSION_BYTES;
+    const valueStart = at + added;
+    if (valueStart + valueBytes > this.#entriesEnd || keyBytes < 0)
+      throw damaged('truncated entry');
+    if (shared + added > this.key.bytes.length) {
+      if (shared > this.key.bytes.length) throw damaged('invalid key');
+      this.key = memoryOf(Buffer.concat([this.key.bytes], 2 * (shared + added)));
+    }
+    const key = this.key.bytes;
+    let isSame = keyBytes === this.keyBytes;
+    for (let i = shared; at < valueStart; i++, at++) {
+      const byte = block[at] as number;
+      if (key[i] !== byte && i < keyBytes) isSame = false;
+      key[i] = byte;
+    }
+    this.keyBytes = keyBytes;
+    this.isSameKey = isSame;
+    this.valueStart = valueStart;
+    this.valueEnd = valueStart + valueBytes;
+    return true;
+  }
+
+  /** Compares the entry's key with a latin1 string. */
+  compareKey(other: string): number {
+    const key = this.key.bytes;
+    const common = Math.min(this.keyBytes, other.length);
+    for (let i = 0; i < common; i++) {
+      const order = (key[i] as number) - other.charCodeAt(i);
+      if (order !== 0) return order;
+    }
+    return this.keyBytes - other.length;
+  }
+}
+
 /** Decodes the blocks of a run, in order, keeping the newest version of each key. */
 export class Decoder {
-  readonly #range: EntryRange | null;
-  readonly #decompressor = new Decompressor();
+  readonly #range: { readonly from: string; readonly to: string } | null;
+  readonly #prefixBytes: number;
+  readonly #entry = new BlockCursor();
   entries: Entries = new Entries();
-  /** The last internal key read. The next key is prefix-compressed against it. */
-  #key: Memory = memoryOf(Buffer.alloc(KEY_BUFFER_BYTES));
-  /** The length of `#key` without its 8-byte suffix. */
-  #keyBytes = -1;
   /** Whether a version of the current key was already added, so older ones are skipped. */
   #isTaken = false;
   isPastRange = false;
 
   /** Decodes only the keys in `range`. With `null` it keeps every entry, as index blocks need. */
   constructor(range: EntryRange | null) {
-    this.#range = range;
+    this.#range = range && { from: range.from.toString('latin1'), to: range.to.toString('latin1') };
+    this.#prefixBytes = range?.prefixBytes ?? 0;
   }
 
   take(): Entries {
@@ -81,62 +165,22 @@ export class Decoder {
     return entries;
   }
 
-  /** Drops the entries and keeps their memory. */
-  clear(): void {
-    this.entries.length = 0;
-    this.entries.deletions = 0;
-  }
-
   read({ bytes, isInside }: Block): void {
-    const memory = this.#decompressor.unpack(bytes);
-    const block = memory.bytes;
-    const restarts = block.length < 4 ? -1 : block.readUInt32LE(block.length - 4);
-    const dataEnd = block.length - 4 - restarts * 4;
-    if (restarts < 0 || dataEnd < 0) throw damaged('truncated block');
-    const { entries } = this;
-    const prefixBytes = this.#range?.prefixBytes ?? 0;
-    let key = this.#key.bytes;
-    let at = 0;
-    while (at < dataEnd) {
-      let shared = block[at] as number;
-      let added = block[at + 1] as number;
-      let valueBytes = block[at + 2] as number;
-      at += 3;
-      if ((shared | added | valueBytes) >= 0x80) {
-        const numbers = new Varints(block, at - 3);
-        shared = numbers.next();
-        added = numbers.next();
-        valueBytes = numbers.next();
-        at = numbers.at;
-      }
-      const keyBytes = shared + added - VERSION_BYTES;
-      const valueStart = at + added;
-      const valueEnd = valueStart + valueBytes;
-      if (valueEnd > dataEnd || keyBytes < 0) throw damaged('truncated entry');
-      if (shared + added > key.length) {
-        if (shared > key.length) throw damaged('invalid key');
-        this.#key = memoryOf(Buffer.concat([key], 2 * (shared + added)));
-        key = this.#key.bytes;
-      }
-      let isSame = keyBytes === this.#keyBytes;
-      for (let i = shared; at < valueStart; i++, at++) {
-        const byte = block[at] as number;
-        if (key[i] !== byte && i < keyBytes) isSame = false;
-        key[i] = byte;
-      }
-      at = valueEnd;
-      this.#keyBytes = keyBytes;
-      if (!isSame) this.#isTaken = false;
-      const sequence = sequenceIn(key, keyBytes);
-      if (this.#isTaken && this.#range !== null) continue;
-      if (!isInside && this.#range !== null) {
-        if (compareBytes(key, keyBytes, this.#range.from) < 0) continue;
-        this.isPastRange = compareBytes(key, keyBytes, this.#range.to) >= 0;
+    const entry = this.#entry;
+    const range = this.#range;
+    for (entry.enter(bytes); entry.next();) {
+      if (!entry.isSameKey) this.#isTaken = false;
+      if (this.#isTaken && range !== null) continue;
+      if (!isInside && range !== null) {
+        if (entry.compareKey(range.from) < 0) continue;
+        this.isPastRange = entry.compareKey(range.to) >= 0;
         if (this.isPastRange) return;
       }
       this.#isTaken = true;
-      const version = key[keyBytes] === 0 ? -1 - sequence : sequence;
-      entries.add(this.#key, prefixBytes, keyBytes, memory, valueStart, valueEnd, version);
+      const { key, keyBytes, block, valueStart, valueEnd } = entry;
+      const sequence = sequenceIn(key.bytes, keyBytes);
+      const version = entry.isDeletion ? -1 - sequence : sequence;
+      this.entries.add(key, this.#prefixBytes, keyBytes, block, valueStart, valueEnd, version);
     }
   }
 }
@@ -157,18 +201,13 @@ function sequenceIn(key: Uint8Array, keyBytes: number): number {
   return low + high * 0x1_0000_0000;
 }
 
-function compareBytes(key: Uint8Array, keyBytes: number, bound: Buffer): number {
-  const common = Math.min(keyBytes, bound.length);
-  for (let i = 0; i < common; i++) {
-    const order = (key[i] as number) - (bound[i] as number);
-    if (order !== 0) return order;
-  }
-  return keyBytes - bound.length;
-}
-
 /** Verifies and decompresses blocks. Each result is valid until the next call. */
 class Decompressor {
   #buffer: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
+
+  get memoryBytes(): number {
+    return this.#buffer.bytes.length;
+  }
 
   unpack(block: Buffer): Memory {
     const end = block.length - TRAILER_BYTES;

@@ -52,6 +52,12 @@ export class Entries {
     return (this.versions[at] as number) < 0;
   }
 
+  /** Drops the entries and keeps their memory. */
+  clear(): void {
+    this.length = 0;
+    this.deletions = 0;
+  }
+
   withoutDeletions(): Entries {
     if (this.deletions === 0) return this;
     const rows = new Entries();

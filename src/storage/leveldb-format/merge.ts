@@ -13,7 +13,7 @@ import { bisect } from '../../base/bisect.ts';
 import { readError } from '../errors.ts';
 import { Decoder } from './blocks.ts';
 import { compareKeys, Entries, type EntryRange } from './entries.ts';
-import { Table, type TableFile } from './tables.ts';
+import { alternating, Table, type TableFile } from './tables.ts';
 
 /** A sorted run: non-overlapping tables in key order. */
 export type Run = readonly TableFile[];
@@ -54,12 +54,13 @@ export function newestEntries(
   const mayOverlap = ({ span: [first = from, last = to] = [] }: TableFile): boolean =>
     first <= to && last >= from;
   const sources = runs.map((run) => entriesOf(directory, run.filter(mayOverlap), range));
-  return mergeNewest(logged === undefined ? sources : [...sources, logged]);
+  return mergeNewest(logged === undefined ? sources : [...sources, logged], range.isTransient);
 }
 
-/** Merges sorted sources, keeping the newest version of each key. */
+/** Merges sorted sources, keeping the newest version of each key. `EntryRange` explains `isTransient`. */
 export async function* mergeNewest(
   sources: readonly AsyncGenerator<Entries>[],
+  isTransient = false,
 ): AsyncGenerator<Entries> {
   const cursors = sources.map((source) => new MergeCursor(source));
   try {
@@ -79,7 +80,8 @@ export async function* mergeNewest(
         merged.append(entries, at, next.at);
         if (merged.isFull) {
           yield merged;
-          merged = new Entries();
+          if (isTransient) merged.clear();
+          else merged = new Entries();
         }
       }
       for (const cursor of cursors) if (cursor.needsFill) await cursor.fill();
@@ -167,15 +169,16 @@ class MergeCursor {
 /** Yields the newest version of each key within one run. */
 async function* entriesOf(directory: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
   const decoder = new Decoder(range);
+  const buffers = alternating();
   for (let i = await firstTable(directory, run, range); i < run.length; i++) {
     const table = await Table.open(directory, run[i] as TableFile);
     try {
-      for await (const blocks of table.blocksFrom(range)) {
+      for await (const blocks of table.blocksFrom(range, buffers)) {
         for (const block of blocks) {
           decoder.read(block);
           if (!decoder.entries.isFull) continue;
           yield range.isTransient ? decoder.entries : decoder.take();
-          decoder.clear();
+          decoder.entries.clear();
         }
         if (decoder.isPastRange) break;
       }

@@ -5,6 +5,7 @@
 
 import { type FileHandle, open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { reusing } from '../../base/copy-pool.ts';
 import { readError } from '../errors.ts';
 import { type Block, BlockIndex, TRAILER_BYTES, verifyBlock } from './blocks.ts';
 import { damaged, Varints } from './encoding.ts';
@@ -107,25 +108,31 @@ export class Table {
     return this.#blocks.isBelow(this.#blocks.length - 1, range.from);
   }
 
-  /** Yields the blocks that may have keys in `range`, in batches of one file read. */
-  async *blocksFrom(range: EntryRange): AsyncGenerator<readonly Block[]> {
+  /**
+   * Yields the blocks that may have keys in `range`, in batches of one file read. A batch is valid
+   * until the next is requested. `buffers` lets the tables of a run share their memory.
+   */
+  async *blocksFrom(
+    range: EntryRange,
+    buffers: () => Allocate = alternating(),
+  ): AsyncGenerator<readonly Block[]> {
     const first = this.#blocks.countBelow(range.from);
     const last = this.#blocks.countBelow(range.to);
     // Include one more block, so that the decoder sees a key beyond the range and stops.
     const end = Math.min(last + 2, this.#blocks.length);
-    let ahead = this.#read(first, end);
+    let ahead = this.#read(first, end, buffers());
     for (let at = first; at < end;) {
       const blocks = await ahead;
       const from = at;
       at += blocks.length;
-      ahead = this.#read(at, end);
+      ahead = this.#read(at, end, buffers());
       // Avoids an unhandled rejection if the read fails before it is awaited.
       ahead.catch(() => {});
       yield blocks.map((bytes, i) => ({ bytes, isInside: from + i > first && from + i < last }));
     }
   }
 
-  async #read(from: number, to: number): Promise<readonly Buffer[]> {
+  async #read(from: number, to: number, allocate: Allocate): Promise<readonly Buffer[]> {
     if (from >= to) return [];
     const offset = this.#blocks.handle(from).start;
     const places = [];
@@ -135,13 +142,23 @@ export class Table {
       places.push(handle);
       length = handle.end - offset;
     }
-    const window = await read(this.#handle, offset, length);
+    const window = allocate(length);
+    await readAtLeast(this.#handle, window, offset, length);
     return places.map(({ start, end }) => window.subarray(start - offset, end - offset));
   }
 
   close(): Promise<void> {
     return this.#handle.close();
   }
+}
+
+type Allocate = (length: number) => Buffer;
+
+/** Hands out two reused buffers in turn, so that one is read into while the other is decoded. */
+export function alternating(): () => Allocate {
+  const both = [reusing(), reusing()] as const;
+  let turn = 0;
+  return () => both[turn++ % 2] as Allocate;
 }
 
 async function read(handle: FileHandle, offset: number, length: number): Promise<Buffer> {

@@ -29,9 +29,7 @@ export async function stateOfMember({ rpc }: EtcdClient): Promise<State> {
 async function stateOfSnapshot(path: string): Promise<State> {
   const keys = new Map<string, KeyValue>();
   const state = { keys, lease: [] as string[], user: [] as string[], role: [] as string[] };
-  for await (const { name, items } of (
-    await BboltReader.open(sourceOf(readFileSync(path)))
-  ).all()) {
+  for await (const { name, items } of BboltReader.open(sourceOf(readFileSync(path))).all()) {
     for (const { key, value } of items) {
       if (name === 'authUsers') state.user.push(key);
       if (name === 'authRoles') state.role.push(key);

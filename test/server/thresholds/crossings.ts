@@ -26,6 +26,7 @@ export const TINY_LIMITS = {
   proxyChunkBytesMax: 1000,
   stepBytesMax: 500,
   rowsCachedPerReadMax: 8,
+  unsortedReadKeysMax: 6,
   stagedRowsFlush: 200,
   sharedPieceBytesMin: 200,
   streamBufferedBytesMax: 1000,

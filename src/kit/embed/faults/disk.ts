@@ -71,6 +71,7 @@ export class DiskFaults {
       isSlow: () => this.#faults.has(isSlow),
       size: () => file.size(),
       read: (offset, length) => file.read(offset, length),
+      readNow: (offset, target) => file.readNow(offset, target),
       write: (offset, bytes) => {
         this.#mayFail('ENOSPC');
         file.write(offset, bytes);

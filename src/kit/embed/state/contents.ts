@@ -5,9 +5,9 @@ import { extname } from 'node:path';
 import { must } from '../../../base/assert.ts';
 import { bucketOf, buckets } from '../../../base/buckets.ts';
 import { closing } from '../../../base/closing.ts';
-import type { Row } from '../../../base/ports.ts';
+import type { PackedRows } from '../../../base/packed-rows.ts';
 import { ValueError } from '../../../base/value-error.ts';
-import { openBboltFile } from '../../../bbolt/source.ts';
+import { openBboltFile } from '../../../bbolt/reader.ts';
 import type { EtcdClient } from '../../../client/client.ts';
 import { type KeyValue, pairOf } from '../../../client/kv/pairs.ts';
 import { changesOf } from '../../../client/watch/history.ts';
@@ -21,6 +21,7 @@ import {
   textOrBase64,
 } from '../../../config/key-file.ts';
 import { parseRecordKey } from '../../../mvcc/record.ts';
+import { yieldToLoop } from '../../../platform/clock.ts';
 import { systemDisk } from '../../../platform/disk.ts';
 import { rowsIn } from '../../../replica/snapshot/snapshot-file.ts';
 
@@ -67,14 +68,17 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
   const present = new Map<string, KeyValue>();
   const leases = new Map<bigint, PairLease>();
   try {
-    const record = ({ key, value }: Row): void => {
-      const pair = pairOf(value);
-      const name = Buffer.from(pair.keyBytes).toString('latin1');
-      if (parseRecordKey(key).tombstone) present.delete(name);
-      else present.set(name, pair);
+    const records = (rows: PackedRows): void => {
+      for (const { key, value } of rows) {
+        // The reader reuses its memory.
+        const pair = pairOf(Buffer.from(value));
+        const name = Buffer.from(pair.keyBytes).toString('latin1');
+        if (parseRecordKey(key).tombstone) present.delete(name);
+        else present.set(name, pair);
+      }
     };
     const items = (await openBboltFile(file)).all();
-    for await (const rows of rowsIn({ items, record, yieldToLoop: async () => undefined })) {
+    for await (const rows of rowsIn({ items, records, yieldToLoop })) {
       if (rows.length === 0 || bucketOf(rows.keyAt(0)) !== buckets.lease) continue;
       for (const { value } of rows) {
         const { id, ttl, remainingTtl } = decode(decodeLease, value);

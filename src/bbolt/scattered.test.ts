@@ -1,6 +1,5 @@
 import { expect, it } from 'vitest';
 import { sourceOf } from '../../test/support/bytes-source.ts';
-import { limits } from '../base/limits.ts';
 import { seededRandom } from '../platform/random.ts';
 import {
   ELEMENT_BYTES,
@@ -11,7 +10,7 @@ import {
   readU64,
   writeU64,
 } from './format.ts';
-import { openBboltFile } from './source.ts';
+import { openBboltFile } from './reader.ts';
 import { BboltWriter, PAGE_BYTES } from './writer.ts';
 
 const ITEMS = 20_000;
@@ -63,22 +62,48 @@ function scattered(ordered: Buffer): Buffer {
   return result;
 }
 
-it('the bbolt reader reads no more bytes than the file has, even if its pages are out of order', async () => {
-  const bytes = scattered(image());
+/** Returns the keys in a file, the number of their batches, and the lengths of all reads. */
+async function walk(bytes: Buffer) {
   const source = sourceOf(bytes);
-  let read = 0;
+  const reads: number[] = [];
   const reader = await openBboltFile({
     size: () => Promise.resolve(bytes.length),
-    read: (offset, length) => {
-      read += Math.min(length, bytes.length - offset);
-      return source.read(offset, length);
+    readNow: (offset, target) => {
+      reads.push(target.length);
+      return source.readNow(offset, target);
     },
   });
   const keys: string[] = [];
-  for (const bucket of await reader.buckets()) {
-    for await (const items of reader.items(bucket)) for (const { key } of items) keys.push(key);
+  let batches = 0;
+  for await (const { items } of reader.all()) {
+    batches++;
+    for (const { key, value } of items) {
+      keys.push(key);
+      if (!Buffer.alloc(200, Number(key)).equals(value)) throw new Error(`${key} is wrong`);
+    }
   }
   expect(keys).toEqual(Array.from({ length: ITEMS }, (_, i) => String(i).padStart(8, '0')));
-  expect(bytes.length).toBeGreaterThan(8 * limits.snapshotBlockBytes);
-  expect(read).toBeLessThanOrEqual(bytes.length);
+  return { batches, reads };
+}
+
+it('the bbolt reader reads scattered pages about once each, and gathers them into batches', async () => {
+  const bytes = scattered(image());
+  const { batches, reads } = await walk(bytes);
+  expect(reads.reduce((sum, length) => sum + length)).toBeLessThan(1.05 * bytes.length);
+  expect(batches).toBeLessThan(ITEMS / 400);
+});
+
+it('the bbolt reader reads consecutive pages in large pieces', async () => {
+  const bytes = image();
+  expect((await walk(bytes)).reads.length).toBeLessThan(bytes.length / PAGE_BYTES / 8);
+});
+
+it('the bbolt reader overwrites every batch, so that a caller cannot keep one unnoticed', async () => {
+  const reader = await openBboltFile({ ...sourceOf(image()), size: async () => 2 ** 30 });
+  const kept = [];
+  for await (const { items } of reader.all()) {
+    for (const { key, value } of items) if (Number(key) % 256 > 0) kept.push(value);
+  }
+  expect(kept.length).toBeGreaterThan(ITEMS / 2);
+  expect(kept.filter((value) => value.some((byte) => byte !== 0))).toEqual([]);
 });
