@@ -8,8 +8,8 @@ import { digest, npmJson } from './release-files.mjs';
 const ROOT = join(import.meta.dirname, '..');
 const CACHE = join(ROOT, 'node_modules/.cache/embedded-node');
 const PINNED = JSON.parse(fs.readFileSync(join(ROOT, 'packaging/node.json'), 'utf8'));
-/** The first Node whose single executables have a virtual file system. */
-const VERSION_MIN = '26.9.0';
+const { engines } = JSON.parse(fs.readFileSync(join(ROOT, 'package.json'), 'utf8'));
+const VERSION_MIN = engines.node.replace('>=', '');
 const VERSION = /^\d+\.\d+\.\d+$/;
 
 /** The processors for which there is an executable, by Node's names. */

@@ -39,9 +39,9 @@ const DEPENDS = {
     rpm: 'glibc >= 2.28, libatomic, libgcc, libstdc++',
   },
   host: {
-    deb: 'nodejs (>= 26.9)',
+    deb: 'nodejs (>= 26.15)',
     // An epoch outranks any version, and vendors give nodejs different ones, so each has a minimum.
-    rpm: '((nodejs >= 26.9 without nodejs >= 1:0) or (nodejs >= 1:26.9 without nodejs >= 2:0) or nodejs >= 2:26.9)',
+    rpm: '((nodejs >= 26.15 without nodejs >= 1:0) or (nodejs >= 1:26.15 without nodejs >= 2:0) or nodejs >= 2:26.15)',
   },
 };
 /** What a package of a dependency carries for those who build it. */

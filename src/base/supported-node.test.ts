@@ -2,12 +2,12 @@ import { expect, it } from 'vitest';
 import manifest from '../../package.json' with { type: 'json' };
 import { checkNode } from './supported-node.ts';
 
-it.each([manifest.engines.node.replace('>=', ''), '26.10.0', '27.0.0-alpha.1', '100.0.0'])(
+it.each([manifest.engines.node.replace('>=', ''), '26.100.0', '27.0.0-alpha.1', '100.0.0'])(
   'Node %s is supported',
   (version) => expect(() => checkNode(version)).not.toThrow(),
 );
 
-it.each(['26.8.2', '24.24.0', '8.17.0'])(
+it.each(['26.14.1', '26.9.0', '24.24.0', '8.17.0'])(
   'Node %s is refused, and the error names the version of package.json',
   (version) => {
     const [oldest] = manifest.engines.node.match(/\d+\.\d+/) ?? [];

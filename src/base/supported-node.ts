@@ -1,8 +1,12 @@
-/** npm only warns about `engines`, and an older Node would leak memory in TLS handshakes. */
+/**
+ * npm only warns about `engines`, and an older Node may lack `zlib.crc32c` or leak memory in TLS
+ * handshakes. The library's modules load before this check, so they must not import by name, or
+ * call while they load, what an older Node lacks.
+ */
 
 /** These equal `engines.node` of package.json. */
 const MAJOR_MIN = 26;
-const MINOR_MIN = 9;
+const MINOR_MIN = 15;
 
 /** Throws if this version of Node is too old. Every entry point calls it. */
 export function checkNode(version: string = process.versions.node): void {

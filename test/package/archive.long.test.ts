@@ -188,7 +188,7 @@ describe('the build', () => {
   it('refuses a --node or an --arch that it cannot use', async () => {
     const own = ['--only=archive', `--arch=${process.arch}`];
     await expect(packageWith(...own, `--node=${data}`)).rejects.toThrow('--node takes a version');
-    await expect(packageWith(...own, '--node=24.24.0')).rejects.toThrow('24.24.0 cannot build');
+    await expect(packageWith(...own, '--node=26.14.0')).rejects.toThrow('26.14.0 cannot build');
     await expect(packageWith('--arch=mips')).rejects.toThrow('--arch takes x64, arm64, not mips');
   });
 });

@@ -16,7 +16,7 @@ import {
   TIMEOUT_MS,
 } from './installation.ts';
 
-const NODES = ['26.9.0', '26.15.1'];
+const NODES = ['26.15.0', '26.15.1'];
 const root = await mkdtemp(join(tmpdir(), 'etcd-install-'));
 afterAll(() => rm(root, { recursive: true }));
 

@@ -7,17 +7,18 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { expectFirstUse, install, run, runtime, TIMEOUT_MS } from './installation.ts';
 
-it('the package installs from a git URL and runs on Node 26.9.0', {
+it('the package installs from a git URL and runs on Node 26.15.0', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'etcd-install-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const project = join(directory, 'project');
   await install(`git+file://${process.cwd()}`, project);
-  await expectFirstUse([await runtime(`node-${process.platform}-${process.arch}@26.9.0`)], project);
+  await expectFirstUse([await runtime(`node-${process.platform}-${process.arch}@26.15.0`)], project);
 });
 
-it.each(['20.20.2', '24.24.0', '26.8.2'])(
+// 26.13 lacks `zlib.crc32c`, so an import of that name would be a SyntaxError in an ES module.
+it.each(['20.20.2', '24.24.0', '26.13.0', '26.14.0'])(
   'the programs and the library refuse Node %s',
   { timeout: TIMEOUT_MS },
   async (version) => {
@@ -26,9 +27,10 @@ it.each(['20.20.2', '24.24.0', '26.8.2'])(
     const imports = ['etcd-node', 'etcd-node/node-test'].flatMap((name) => [
       ['-e', `require('${name}')`],
       ['-e', `import('${name}')`],
+      ['--conditions=module', '-e', `import('${name}')`],
     ]);
     for (const args of [...programs, ...imports]) {
-      await expect(run([node, ...args])).rejects.toThrow('needs Node.js 26.9 or later');
+      await expect(run([node, ...args])).rejects.toThrow('needs Node.js 26.15 or later');
     }
   },
 );

@@ -108,8 +108,8 @@ it("packages built with --node host depend on the host's Node and run on it", as
   const flags = ['--node=host', '--only=deb', '--only=rpm', `--out=${join(directory, 'host')}`];
   const built = await run([process.execPath, 'scripts/package.mjs', ...flags]);
   const [deb = '', rpm = ''] = built.split('\n');
-  expect(await run(['dpkg-deb', '--field', deb, 'Depends'])).toBe('nodejs (>= 26.9)');
-  expect(await run(['rpm', '--query', '--requires', rpm])).toContain('nodejs >= 26.9');
+  expect(await run(['dpkg-deb', '--field', deb, 'Depends'])).toBe('nodejs (>= 26.15)');
+  expect(await run(['rpm', '--query', '--requires', rpm])).toContain('nodejs >= 26.15');
   for (const install of Object.values(INSTALL)) {
     const host = await network.boot({ 'etcd.deb': deb, 'etcd.rpm': rpm });
     await provideNode(host);

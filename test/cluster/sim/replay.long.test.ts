@@ -22,7 +22,7 @@ it('a seed gives the same trace in 100 runs', LIMIT, async () => {
 });
 
 async function otherNode(): Promise<string> {
-  const version = process.version === 'v26.9.0' ? '26.15.1' : '26.9.0';
+  const version = process.version === 'v26.15.0' ? '26.15.1' : '26.15.0';
   const name = `node-linux-${process.arch}`;
   const prefix = await cached(`${name}-${version}`, async (path) => {
     await run(
