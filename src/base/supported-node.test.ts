@@ -15,3 +15,8 @@ it.each(['26.14.1', '26.9.0', '24.24.0', '8.17.0'])(
     expect(() => checkNode(version)).toThrow(message);
   },
 );
+
+it('Bun needs to report only the major version', () => {
+  expect(() => checkNode('26.12.1', true)).not.toThrow();
+  expect(() => checkNode('24.3.0', true)).toThrow('needs Node.js');
+});
