@@ -42,8 +42,9 @@ function compileWithCache(filename: string): Script | null {
 
 const given = process.argv.slice(2);
 const [name, ...args] = select(given);
-// A member or a proxy, as opposed to the commands for tests, which start other programs.
-if (name === 'etcd' && /^(-|gateway$|grpc-proxy$)/.test(args[0] ?? '-')) {
+// A member or a proxy, as opposed to the commands for tests, which start other programs. The test
+// kit runs `--version` before its first member.
+if (name === 'etcd' && /^(-(?!-version$)|gateway$|grpc-proxy$)/.test(args[0] ?? '-')) {
   restartWithMemorySettings(given);
 }
 const program = join(import.meta.dirname, 'etcd-node/dist', `${name}.cjs`);

@@ -25,6 +25,7 @@ import { basename, dirname, join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import pinned from '../../packaging/node.json' with { type: 'json' };
 import { goArch } from '../../src/base/version.ts';
+import { missingStartSettings } from '../../src/platform/start-settings.ts';
 import { Authority } from '../support/certificates.ts';
 import { deadLinksIn } from '../support/links.ts';
 import { type Address, freeAddress, freeUrl, memberFlags } from '../support/member-flags.ts';
@@ -308,6 +309,21 @@ describe('on a host without Node', () => {
       expect(variables).toContain(`MALLOC_ARENA_MAX=${arenas}`);
     },
   );
+
+  it('only a member without its settings starts a second time', async () => {
+    const starts = async (env: NodeJS.ProcessEnv, flag: string): Promise<number | undefined> => {
+      const command = ['strace', '--trace=execve', join(root, 'bin/etcd'), flag];
+      const program = new Program(command, { env });
+      await program.end();
+      return program.log.match(/^execve\(/gm)?.length;
+    };
+    const all = missingStartSettings({});
+    // The second start precedes the parsing of the flags.
+    expect(await starts(all, '--no-such-flag')).toBe(1);
+    expect(await starts({ ...all, MALLOC_ARENA_MAX: '' }, '--no-such-flag')).toBe(2);
+    expect(await starts({ ...all, NODE_OPTIONS: OLD_SPACE }, '--no-such-flag')).toBe(2);
+    expect(await starts({ MALLOC_ARENA_MAX: '' }, '--version')).toBe(1);
+  });
 
   it('a member reads its configuration from an inherited descriptor', async () => {
     await writeFile(join(data, 'etcd.yml'), 'name: [');

@@ -14,7 +14,10 @@ it('the package installs from a git URL and runs on Node 26.15.0', {
   onTestFinished(() => rm(directory, { recursive: true }));
   const project = join(directory, 'project');
   await install(`git+file://${process.cwd()}`, project);
-  await expectFirstUse([await runtime(`node-${process.platform}-${process.arch}@26.15.0`)], project);
+  await expectFirstUse(
+    [await runtime(`node-${process.platform}-${process.arch}@26.15.0`)],
+    project,
+  );
 });
 
 // 26.13 lacks `zlib.crc32c`, so an import of that name would be a SyntaxError in an ES module.

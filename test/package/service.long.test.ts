@@ -164,6 +164,21 @@ it('the service starts without netlink sockets, a writable /proc or executable m
   expect(await host.journal()).toContain('failed to detect default host');
 });
 
+it('the service starts its program once, unless a drop-in has replaced a setting', async () => {
+  const host = await boot();
+  const variables = async (): Promise<string[]> => {
+    await host.sh('systemctl restart etcd');
+    return (await host.sh(`cat /proc/${await host.property('MainPID')}/environ`)).split('\0');
+  };
+  const RESTARTED = 'RESTARTED_WITH_MEMORY_SETTINGS=1';
+  expect(await variables()).not.toContain(RESTARTED);
+  await override(host, 'Environment=MALLOC_ARENA_MAX=4 NODE_OPTIONS=--no-deprecation');
+  const options = 'NODE_OPTIONS=--max-semi-space-size=8 --no-deprecation';
+  expect(await variables()).toEqual(
+    expect.arrayContaining([RESTARTED, 'MALLOC_ARENA_MAX=4', options]),
+  );
+});
+
 it('the service logs a hint if part of the data directory belongs to root', async () => {
   const host = await boot();
   await override(host, 'Restart=no');

@@ -4,7 +4,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { threadPoolSetting } from '../../packaging/executable/memory.ts';
+import { missingStartSettings } from '../../src/platform/start-settings.ts';
 
 describe.each([
   { cores: 3, env: {}, size: '' },
@@ -12,7 +12,7 @@ describe.each([
   { cores: 64, env: { UV_THREADPOOL_SIZE: '6' }, size: '6' },
 ])('with $cores cores and the environment $env', ({ cores, env, size }) => {
   it(`the executable runs with UV_THREADPOOL_SIZE=${size}`, () => {
-    expect({ ...env, ...threadPoolSetting(cores, env) }.UV_THREADPOOL_SIZE ?? '').toBe(size);
+    expect({ ...env, ...missingStartSettings(env, cores) }.UV_THREADPOOL_SIZE ?? '').toBe(size);
   });
 
   it(`the launcher runs Node with UV_THREADPOOL_SIZE=${size}`, () => {

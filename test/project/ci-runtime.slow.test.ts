@@ -1,7 +1,7 @@
 // CI must run members as the packages do. Expects a fresh build.
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { SHIPPED_SETTINGS } from '../support/shipped.ts';
+import { missingStartSettings } from '../../src/platform/start-settings.ts';
 import { testServer } from '../support/test-server.ts';
 
 it.runIf(process.env['CI_TAG'])(
@@ -12,10 +12,8 @@ it.runIf(process.env['CI_TAG'])(
     const { version } = JSON.parse(readFileSync('packaging/node.json', 'utf8'));
     expect(server.log).toContain(`"go-version":"v${version}"`);
     const variables = readFileSync(`/proc/${server.pid}/environ`, 'utf8').split('\0');
-    const executable = readFileSync('packaging/executable/memory.ts', 'utf8');
-    for (const [name, value] of Object.entries(SHIPPED_SETTINGS)) {
+    for (const [name, value] of Object.entries(missingStartSettings({}, 1))) {
       expect(variables).toContain(`${name}=${value}`);
-      expect(executable).toContain(`'${value}'`);
     }
   },
 );

@@ -7,6 +7,7 @@ import { promisify } from 'node:util';
 import which from 'which';
 import { isProgramMissing } from '../../platform/missing-program.ts';
 import { signalAll } from '../../platform/processes.ts';
+import { missingStartSettings } from '../../platform/start-settings.ts';
 import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
 import { siteOf } from '../config/sites.ts';
 import { type Lab, quiet, until } from './lab.ts';
@@ -44,8 +45,9 @@ export async function startProgram(lab: Lab, name: string): Promise<void> {
     const env = { ...lab.links.envOf(name), ...(site && { PATRONI_SITE: site }) };
     return lab.processes.start(name, command, asUser(lab.user, env));
   }
-  const file = lab.links.memberFile(name);
-  return lab.processes.start(name, [...lab.etcd, '--config-file', file], asUser(null));
+  const command = [...lab.etcd, '--config-file', lab.links.memberFile(name)] as const;
+  // Go's etcd ignores these variables.
+  return lab.processes.start(name, command, asUser(null, missingStartSettings()));
 }
 
 export async function startIfDown(lab: Lab, names: readonly string[]): Promise<void> {

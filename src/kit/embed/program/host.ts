@@ -30,7 +30,7 @@ import { Host, type RaftStatus } from '../group/host.ts';
 import type { ServerLogs } from '../group/server-logs.ts';
 import type { Plan } from '../options.ts';
 import { fetchMembers, type MemberList } from './member-list.ts';
-import { commandOf, environment, type Program } from './program.ts';
+import { commandOf, memberEnvironment, type Program } from './program.ts';
 import { RunLog } from './run-log.ts';
 
 interface Surroundings {
@@ -163,7 +163,7 @@ export class ProgramHost extends Host {
     this.#latest = log;
     this.starts++;
     try {
-      await processes.start(this.name, command, { env: environment() });
+      await processes.start(this.name, command, { env: memberEnvironment(program) });
       await this.#until(run, 'opened its ports', () => log.isListening, START_SECONDS_MAX);
       if (!this.#around.isProvisioning) await this.openToClients();
     } catch (error) {

@@ -5,6 +5,7 @@ import { ValueError } from '../../../base/value-error.ts';
 import { flagNames, settingName, specOf } from '../../../config/flags.ts';
 import type { GivenSettings } from '../../../config/options.ts';
 import { isProgramMissing } from '../../../platform/missing-program.ts';
+import { missingStartSettings } from '../../../platform/start-settings.ts';
 
 export interface Program {
   readonly path: string;
@@ -65,9 +66,13 @@ function outputOf(path: string, flag: string): Promise<string> {
 }
 
 /** Like an embedded member, the program takes no setting from the test's `ETCD_` variables. */
-export function environment(): NodeJS.ProcessEnv {
+function environment(): NodeJS.ProcessEnv {
   const isSetting = (name: string): boolean => /^ETCD_(?!UNSUPPORTED_ARCH$)/.test(name);
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !isSetting(name)));
+}
+
+export function memberEnvironment({ isEtcdNode }: Program): NodeJS.ProcessEnv {
+  return { ...environment(), ...(isEtcdNode && missingStartSettings()) };
 }
 
 export function commandOf(program: Program, settings: GivenSettings): [string, ...string[]] {
