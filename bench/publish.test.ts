@@ -11,6 +11,8 @@ import { rowsNamed } from './rows.ts';
 
 const RESULTS = join(import.meta.dirname, 'results');
 const FILES = readdirSync(RESULTS).filter((name) => name.endsWith('.json'));
+/** The rows that are newer than the published results. */
+const UNPUBLISHED = ['restore-of-go-snapshot'];
 
 const read = (path: string): string => readFileSync(join(import.meta.dirname, '..', path), 'utf8');
 const saved = (file: string): Results => readResults(join(RESULTS, file));
@@ -52,8 +54,11 @@ it.each(FILES)('the commands of the benchmark page measure exactly the rows of %
   const names = [...commands].flatMap(([, out, rows = '']) =>
     out === file ? rows.split(',') : [],
   );
-  const rows = rowsNamed(names).map(({ name }) => name);
-  expect(rows.sort()).toEqual(Object.keys(saved(file)).sort());
+  const results = saved(file);
+  const rows = rowsNamed(names)
+    .map(({ name }) => name)
+    .filter((name) => name in results || !UNPUBLISHED.includes(name));
+  expect(rows.sort()).toEqual(Object.keys(results).sort());
 });
 
 it.each(['commit', 'machine', 'node'])(

@@ -1,7 +1,7 @@
 /** Rows for stores that were written in random order, compacted and restarted. */
 
 import { createWriteStream } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { keyOf } from '../../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../../src/client/rpc.ts';
@@ -12,7 +12,8 @@ import { referenceProgram } from '../../test/support/go-programs.mjs';
 import { frame, messagesOf } from '../../test/support/grpc.ts';
 import type { Member } from '../cluster.ts';
 import { childrenCpuMs, run } from '../processes.ts';
-import { check, grouped, type Row, type Site, scaled } from '../row.ts';
+import { check, grouped, type Line, type Row, type Site, scaled } from '../row.ts';
+import { otherSide } from '../sides.ts';
 import { costLines, costOf } from './costs.ts';
 import {
   age,
@@ -38,6 +39,7 @@ const RESUMES = { first: 50, later: 450 };
 const DELETED_KEYS = 50_000;
 /** The member reads the events of such a deletion from its backend. */
 const BATCH_KEYS = 25_000;
+const RESTORE: Line = { figure: 'restore.cpu', what: '`etcdutl snapshot restore`: CPU time, ms' };
 
 function titleOf({ keys, bytes }: typeof SMALL): Row['title'] {
   return (scale) => `${grouped(scaled(keys, scale))} keys of ${grouped(bytes)} B`;
@@ -79,23 +81,24 @@ async function watch(
 }
 
 /** Returns the path of the snapshot. */
-async function save({ connection }: Member, { cluster }: Site): Promise<string> {
+async function save({ connection }: Member, directory: string): Promise<string> {
   const { path, encode, decode } = streamMethods.snapshot;
   async function* blobs(): AsyncGenerator<Uint8Array> {
     const stream = connection.open(path).end(frame(encode({})));
     for await (const message of messagesOf(stream)) yield decode(message).blob;
   }
-  const file = join(cluster.directory, 'snapshot.db');
+  const file = join(directory, 'snapshot.db');
   await pipeline(blobs, createWriteStream(file));
   return file;
 }
 
-async function restoreCpuMs(file: string, { side }: Site): Promise<number> {
+async function restoreCpuMs(file: string, { cluster, side }: Site): Promise<number> {
   const etcdutl = side.isGo
     ? [await referenceProgram('etcdutl')]
     : side.etcdctl.map((word) => word.replace(/etcdctl(?=(\.js)?$)/, 'etcdutl'));
+  const dataDir = join(cluster.directory, 'restored');
   const before = childrenCpuMs(process.pid);
-  await run([...etcdutl, 'snapshot', 'restore', file, `--data-dir=${file}.restored`]);
+  await run([...etcdutl, 'snapshot', 'restore', file, `--data-dir=${dataDir}`]);
   return childrenCpuMs(process.pid) - before;
 }
 
@@ -104,8 +107,8 @@ const small: Row = {
   group: 'aged',
   title: titleOf(SMALL),
   lines: [
-    ...costLines('list-first', 'one of the first two lists', 1.5),
-    ...costLines('save', 'a snapshot', 1.5),
+    ...costLines('list-first', 'one of the first two lists', 1),
+    ...costLines('save', 'a snapshot', 1),
     ...costLines('compact-routine', 'a compaction with little to delete', 0.3),
   ],
   async measure(site) {
@@ -115,7 +118,7 @@ const small: Row = {
     await age(member, keys, SMALL.bytes);
     await restart(member, site);
     const listed = await costOf(cluster, 'list-first', 2, () => list(member, keys * SMALL.bytes));
-    const saved = await costOf(cluster, 'save', 2, () => save(member, site));
+    const saved = await costOf(cluster, 'save', 2, () => save(member, cluster.directory));
     await compact(member);
     const compacted = await costOf(cluster, 'compact-routine', 3, () => compact(member));
     return { ...listed, ...saved, ...compacted };
@@ -131,7 +134,7 @@ const pods: Row = {
     ...costLines('compact-routine', 'a compaction with little to delete', 0.3),
     ...costLines('compact-fifth', 'a compaction of a fifth of the store', 1),
     ...costLines('list-again', 'the third or fourth list', 1),
-    { figure: 'restore.cpu', what: '`etcdutl snapshot restore`: CPU time, ms', goal: 1.5 },
+    { ...RESTORE, goal: 2 },
   ],
   async measure(site) {
     const { cluster, scale } = site;
@@ -143,7 +146,7 @@ const pods: Row = {
     const resumed = await costOf(cluster, 'watch-rare', 3, () =>
       watch(member, { ...RARE, startRevision }),
     );
-    const restored = await restoreCpuMs(await save(member, site), site);
+    const restored = await restoreCpuMs(await save(member, cluster.directory), site);
     const fifth = await costOf(cluster, 'compact-fifth', 1, () => compact(member));
     const compacted = await costOf(cluster, 'compact-routine', 3, () => compact(member));
     const listAll = (): Promise<void> => list(member, keys * PODS.bytes);
@@ -151,6 +154,30 @@ const pods: Row = {
     await listAll();
     const listed = await costOf(cluster, 'list-again', 2, listAll);
     return { ...resumed, ...compacted, ...listed, ...fifth, 'restore.cpu': restored };
+  },
+};
+
+/** Go's etcd copies its file into a snapshot, so the pages of an aged store stay scattered. */
+async function saveGoSnapshot({ cluster, scale }: Site): Promise<string> {
+  const member = await cluster.start(1, [], [await otherSide('etcd', '')]);
+  await age(member, scaled(PODS.keys, scale), PODS.bytes);
+  // The directory of the run outlasts that of this round.
+  const file = await save(member, dirname(cluster.directory));
+  await member.stop('SIGKILL');
+  return file;
+}
+
+/** Every side restores the same file, in every round. */
+let goSnapshot: Promise<string> | undefined;
+
+const restoreOfGo: Row = {
+  name: 'restore-of-go-snapshot',
+  group: 'aged',
+  title: (scale) => `${titleOf(PODS)(scale)}, saved by Go's etcd`,
+  lines: [{ ...RESTORE, goal: 3 }],
+  async measure(site) {
+    goSnapshot ??= saveGoSnapshot(site);
+    return { [RESTORE.figure]: await restoreCpuMs(await goSnapshot, site) };
   },
 };
 
@@ -248,4 +275,4 @@ const events: Row = {
   },
 };
 
-export const AGED: readonly Row[] = [small, pods, hot, queue, events];
+export const AGED: readonly Row[] = [small, pods, restoreOfGo, hot, queue, events];
