@@ -13,7 +13,7 @@ import { freePort } from '../test/support/ports.ts';
 import type { Program } from '../test/support/program.ts';
 import { Server, serversOf } from '../test/support/server.ts';
 import type { Barrier } from './barrier.ts';
-import { cpuMs, elapsedMs, killedAtExit, peakMib, until } from './processes.ts';
+import { anonymousMib, cpuMs, elapsedMs, killedAtExit, peakMib, until } from './processes.ts';
 import { PROFILE_HOOK, profiled } from './profile.ts';
 import type { Side } from './sides.ts';
 
@@ -219,12 +219,16 @@ export class Cluster {
     return this.#profile === undefined ? timed() : profiled(this, this.#profile, name, timed);
   }
 
-  /** The peak RSS of the largest member since its start, and that less a bare Node process. */
-  memory(): { rss: number; netRss: number } {
-    const status = ({ program }: Member): string =>
-      readFileSync(`/proc/${program.pid}/status`, 'latin1');
-    const rss = Math.max(...this.members.map(status).map(peakMib));
-    return { rss, netRss: rss - this.#side.bareMib };
+  /**
+   * The peak RSS of the largest member since its start, that less a bare Node process, and the most
+   * private memory that a member has now.
+   */
+  memory(): { rss: number; netRss: number; anon: number } {
+    const statuses = this.members.map(({ program }) =>
+      readFileSync(`/proc/${program.pid}/status`, 'latin1'),
+    );
+    const rss = Math.max(...statuses.map(peakMib));
+    return { rss, netRss: rss - this.#side.bareMib, anon: Math.max(...statuses.map(anonymousMib)) };
   }
 
   async remove(): Promise<void> {

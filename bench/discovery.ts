@@ -1,6 +1,5 @@
 /** The rows for the memory of a small store that is listed often, as in service discovery. */
 
-import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { keyOf } from '../src/client/kv/pairs.ts';
 import { streamMethods, unaryMethods } from '../src/client/rpc.ts';
@@ -15,13 +14,7 @@ const PUTS = 11_000;
 const PUT_INTERVAL_MS = 10;
 const VALUE = Buffer.alloc(100, 'v');
 const SERVICES = { key: keyOf('/services/'), rangeEnd: keyOf('/services0') };
-const MEMORY: Line = { figure: 'anon', what: 'peak anonymous memory, MiB' };
-
-/** The resident memory that the kernel cannot reclaim. */
-function anonymousMib({ program }: Member): number {
-  const status = readFileSync(`/proc/${program.pid}/status`, 'latin1');
-  return Number(/^RssAnon:\s+(\d+) kB/m.exec(status)?.[1]) / 1024;
-}
+const MEMORY: Line = { figure: 'anon', what: 'peak private memory, MiB' };
 
 async function list({ connection }: Member, keys: number): Promise<void> {
   const bytes = await connection.responseBytes(unaryMethods.range, SERVICES);
@@ -55,7 +48,7 @@ function rowOf(keys: number, line: Line): Row {
         await Promise.all([put(i), ...lists, sleep(PUT_INTERVAL_MS)]);
         const { value: response } = await responses.next();
         check('events of a put', response && watch.decode(response).events.length, 1);
-        anon = Math.max(anon, anonymousMib(member));
+        anon = Math.max(anon, cluster.memory().anon);
       }
       await responses.return();
       return { anon };

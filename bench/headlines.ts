@@ -28,7 +28,9 @@ const COMPARED: readonly Compared[] = [
   ['CPU time of a cold list of 100 000 aged keys', 'aged-small', 'list-first.cpu', ms],
   ['CPU time to compact them, with little to delete', 'aged-small', 'compact-routine.cpu', ms],
   ['Peak memory, empty', 'start', 'rss', mib],
+  ['Private memory, empty', 'start', 'anon', mib],
   ['Peak memory, a million keys', 'million', 'rss', mib],
+  ['Private memory, a million keys', 'million', 'anon', mib],
 ];
 
 interface Line {
@@ -42,6 +44,11 @@ function resultOf(results: Results, row: string): Result {
     throw new Error(`the row ${row} has no result to publish`);
   }
   return result;
+}
+
+/** Results may be older than the figure for private memory. Any other figure must be there. */
+function isLeftOut(result: Result, figure: string): boolean {
+  return figure === 'anon' && valuesOf(result, 0, figure).length === 0;
 }
 
 /** A single commit is named below the table, and several get a column. */
@@ -63,8 +70,9 @@ function verdictOf(first: readonly number[], second: readonly number[]): string 
 }
 
 export function comparisonTable(results: Results): string {
-  const lines = COMPARED.map(([label, row, figure, shown]) => {
+  const lines = COMPARED.flatMap(([label, row, figure, shown]) => {
     const result = resultOf(results, row);
+    if (isLeftOut(result, figure)) return [];
     const [ours, theirs] = [valuesOf(result, 0, figure), valuesOf(result, 1, figure)];
     const verdict = figure.endsWith('.rate') ? verdictOf(ours, theirs) : verdictOf(theirs, ours);
     return { result, cells: [label, shown(median(ours)), shown(median(theirs)), verdict] };
@@ -74,19 +82,21 @@ export function comparisonTable(results: Results): string {
 }
 
 export function memoryTable(executable: Results, npm: Results): string {
-  const line = (label: string, results: Results, row: string, figure: string): Line => {
+  const line = (label: string, results: Results, row: string, figure: string): Line[] => {
     const result = resultOf(results, row);
-    return { result, cells: [label, mib(median(valuesOf(result, 0, figure)))] };
+    if (isLeftOut(result, figure)) return [];
+    return [{ result, cells: [label, mib(median(valuesOf(result, 0, figure)))] }];
   };
   return tableOf(
     ['Load', 'Peak memory of a member'],
     [
       line('One member, just started', executable, 'start', 'rss'),
+      line('Its private memory, without the pages of files', executable, 'start', 'anon'),
       line('Three members, one writing client', executable, 'page-put-1', 'warm.rss'),
       line('Three members, 500 writing clients', executable, 'three-put-500', 'warm.rss'),
       line('The same with the npm package', npm, 'three-put-500', 'warm.rss'),
       line('Three members, 1 000 writing clients', executable, 'page-put-all', 'warm.rss'),
       line('One member, a million keys', executable, 'million', 'rss'),
-    ],
+    ].flat(),
   );
 }

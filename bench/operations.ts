@@ -30,6 +30,7 @@ const start: Row = {
     { figure: 'ms', what: 'process start to first write, ms' },
     { figure: 'cpuMs', what: 'CPU time until then, ms' },
     { figure: 'rss', what: 'peak RSS, MiB' },
+    { figure: 'anon', what: 'private memory after that write, MiB' },
   ],
   async measure({ cluster }) {
     const ms = await elapsedMs(() => cluster.start(1));
@@ -63,6 +64,7 @@ const million: Row = {
   lines: [
     { figure: 'rss', what: 'peak RSS while writing them, MiB' },
     { figure: 'netRss', what: 'the same less a bare Node process, MiB', goal: 1 },
+    { figure: 'anon', what: 'private memory after writing them, MiB' },
     { figure: 'hashMs', what: 'HashKV, ms', goal: 1 },
     { figure: 'restartMs', what: 'restart after SIGKILL to first write, ms' },
     { figure: 'restartRss', what: 'peak RSS of that restart, MiB' },

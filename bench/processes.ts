@@ -75,11 +75,20 @@ export function childrenCpuMs(pid: number): number {
   return statMs(pid, 13);
 }
 
+function statusMib(status: string, field: string): number {
+  const kib = new RegExp(`^${field}:\\s+(\\d+) kB`, 'm').exec(status)?.[1];
+  if (kib === undefined) throw new Error(`the process has no ${field}: it has exited`);
+  return Number(kib) / 1024;
+}
+
 /** The peak RSS in the text of /proc/PID/status. */
 export function peakMib(status: string): number {
-  const kib = /^VmHWM:\s+(\d+) kB/m.exec(status)?.[1];
-  if (kib === undefined) throw new Error('the process has no peak RSS: it has exited');
-  return Number(kib) / 1024;
+  return statusMib(status, 'VmHWM');
+}
+
+/** The private memory in that text, which the kernel can neither share nor drop. It has no peak. */
+export function anonymousMib(status: string): number {
+  return statusMib(status, 'RssAnon');
 }
 
 export async function elapsedMs(work: () => Promise<unknown>): Promise<number> {

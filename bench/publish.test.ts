@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { SECTIONS } from './chart.ts';
-import { comparisonTable } from './headlines.ts';
+import { comparisonTable, memoryTable } from './headlines.ts';
 import { publishedFiles, readTrials, resultsPage, withTable } from './publish.ts';
 import { type Result, type Results, readResults, writeResults } from './results.ts';
 import { rowsNamed } from './rows.ts';
@@ -80,6 +80,22 @@ it("the README's table names a single commit below it, and several in a column",
   expect(comparisonTable(results)).toMatch(/\| Result \|\n.*from commit a\.$/s);
   Object.assign(results['light']?.conditions ?? {}, { commit: 'b' });
   expect(comparisonTable(results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|\n/s);
+});
+
+it('private memory is published only if the results have it', () => {
+  const textsWith = (ours: object, theirs: object): string[] => {
+    const results = saved('node26.json');
+    const rounds = [[ours, theirs].map((more) => ({ rss: 90, restartMs: 1, ...more }))];
+    for (const row of ['start', 'million']) Object.assign(results[row] ?? {}, { rounds });
+    const page = pageOf('node26.json', results);
+    return [comparisonTable(results), memoryTable(results, saved('npm.json')), page];
+  };
+  expect(textsWith({}, {}).join()).not.toMatch(/private memory/i);
+  expect(textsWith({ anon: 30 }, { anon: 7 })).toEqual([
+    expect.stringContaining('| Private memory, empty | 30 MiB | 7 MiB | worse |'),
+    expect.stringContaining('files | 30 MiB |'),
+    expect.stringContaining('private memory after that write, MiB | 30 / 7 |'),
+  ]);
 });
 
 it.each([
