@@ -108,8 +108,8 @@ it("packages built with --node host depend on the host's Node and run on it", as
   const flags = ['--node=host', '--only=deb', '--only=rpm', `--out=${join(directory, 'host')}`];
   const built = await run([process.execPath, 'scripts/package.mjs', ...flags]);
   const [deb = '', rpm = ''] = built.split('\n');
-  expect(await run(['dpkg-deb', '--field', deb, 'Depends'])).toBe('nodejs (>= 26.9)');
-  expect(await run(['rpm', '--query', '--requires', rpm])).toContain('nodejs >= 26.9');
+  expect(await run(['dpkg-deb', '--field', deb, 'Depends'])).toBe('nodejs (>= 26.15)');
+  expect(await run(['rpm', '--query', '--requires', rpm])).toContain('nodejs >= 26.15');
   for (const install of Object.values(INSTALL)) {
     const host = await network.boot({ 'etcd.deb': deb, 'etcd.rpm': rpm });
     await provideNode(host);
@@ -162,6 +162,21 @@ it('the service starts without netlink sockets, a writable /proc or executable m
       .toBe('OK');
   }
   expect(await host.journal()).toContain('failed to detect default host');
+});
+
+it('the service starts its program once, unless a drop-in has replaced a setting', async () => {
+  const host = await boot();
+  const variables = async (): Promise<string[]> => {
+    await host.sh('systemctl restart etcd');
+    return (await host.sh(`cat /proc/${await host.property('MainPID')}/environ`)).split('\0');
+  };
+  const RESTARTED = 'RESTARTED_WITH_MEMORY_SETTINGS=1';
+  expect(await variables()).not.toContain(RESTARTED);
+  await override(host, 'Environment=MALLOC_ARENA_MAX=4 NODE_OPTIONS=--no-deprecation');
+  const options = 'NODE_OPTIONS=--max-semi-space-size=8 --no-deprecation';
+  expect(await variables()).toEqual(
+    expect.arrayContaining([RESTARTED, 'MALLOC_ARENA_MAX=4', options]),
+  );
 });
 
 it('the service logs a hint if part of the data directory belongs to root', async () => {
