@@ -6,12 +6,13 @@ import { must } from '../../../base/assert.ts';
 import { bucketOf, buckets } from '../../../base/buckets.ts';
 import { closing } from '../../../base/closing.ts';
 import type { PackedRows } from '../../../base/packed-rows.ts';
+import { bytesFromKey, type Key } from '../../../base/types.ts';
 import { ValueError } from '../../../base/value-error.ts';
 import { openBboltFile } from '../../../bbolt/reader.ts';
 import type { EtcdClient } from '../../../client/client.ts';
-import { type KeyValue, pairOf } from '../../../client/kv/pairs.ts';
 import { changesOf } from '../../../client/watch/history.ts';
 import { decodeLease } from '../../../codec/gen/leasepb.ts';
+import { decodeKeyValue, type KeyValue } from '../../../codec/key-value.ts';
 import { decode } from '../../../codec/wire.ts';
 import {
   type Pair,
@@ -20,7 +21,7 @@ import {
   readKeyFile,
   textOrBase64,
 } from '../../../config/key-file.ts';
-import { parseRecordKey } from '../../../mvcc/record.ts';
+import { checkRecordKeyAt, isTombstoneAt } from '../../../mvcc/record.ts';
 import { yieldToLoop } from '../../../platform/clock.ts';
 import { systemDisk } from '../../../platform/disk.ts';
 import { rowsIn } from '../../../replica/snapshot/snapshot-file.ts';
@@ -65,16 +66,16 @@ export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
 
 async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
   await using file = closing(await systemDisk.open(path, 'read'));
-  const present = new Map<string, KeyValue>();
+  const present = new Map<Key, Pick<KeyValue, 'value' | 'lease'>>();
   const leases = new Map<bigint, PairLease>();
   try {
     const records = (rows: PackedRows): void => {
-      for (const { key, value } of rows) {
-        // The reader reuses its memory.
-        const pair = pairOf(Buffer.from(value));
-        const name = Buffer.from(pair.keyBytes).toString('latin1');
-        if (parseRecordKey(key).tombstone) present.delete(name);
-        else present.set(name, pair);
+      for (let at = 0; at < rows.length; at++) {
+        checkRecordKeyAt(rows, at);
+        const { key, value, lease } = decodeKeyValue(rows.valueAt(at));
+        if (isTombstoneAt(rows, at)) present.delete(key);
+        // The value is copied, because the reader reuses its memory.
+        else present.set(key, { value: Buffer.from(value), lease });
       }
     };
     const items = (await openBboltFile(file)).all();
@@ -88,8 +89,10 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
   } catch (cause) {
     throw new ValueError(`seed ${path} is not an etcd snapshot`, { cause });
   }
-  return [...present.values()].map(({ keyBytes, bytes, lease }) =>
-    lease === 0n ? [keyBytes, bytes] : [keyBytes, bytes, leases.get(lease) ?? { ttl: 1 }],
+  return Array.from(present, ([key, { value, lease }]) =>
+    lease === 0n
+      ? [bytesFromKey(key), value]
+      : [bytesFromKey(key), value, leases.get(lease) ?? { ttl: 1 }],
   );
 }
 
