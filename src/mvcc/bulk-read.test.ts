@@ -72,3 +72,20 @@ it('a bulk read orders revisions and sub revisions of any size', () => {
   expect(results.map((row) => Buffer.from(row).toString('latin1'))).toEqual(keys);
   expect(reads).toEqual(keys.toSorted());
 });
+
+it('a long range reads only a few rows out of order, and forecasts its size from them', async () => {
+  const engine = new MemoryEngine();
+  const rows = await RowTable.open(engine);
+  const store = await KvStore.open(rows);
+  const txn = store.write();
+  for (let i = 1999; i >= 1000; i--) txn.put(`k${i}` as Key, Buffer.alloc(200), NO_LEASE);
+  txn.end();
+  await rows.flush([]);
+  const reads = vi.spyOn(engine, 'get').mock.calls;
+  const size = { bytes: 0, forecast: 0 };
+  const steps = store.rangeSteps(readOptions('k' as Key, 'l' as Key), store.revision, size);
+  steps.next();
+  expect(reads).toHaveLength(16);
+  finish(steps);
+  expect(size.forecast).toBe(size.bytes);
+});

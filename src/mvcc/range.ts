@@ -141,6 +141,12 @@ interface Hit {
   readonly valueStart: string;
 }
 
+/**
+ * What a row counts towards the first step of a read in revision order. That step is a sample in key
+ * order, where each row may need a table opened, so it is kept short.
+ */
+const SAMPLE_ROW_BYTES = limits.stepBytesMax / 16;
+
 /** A read that filters or sorts more keys than this yields before its first step. */
 const SORTED_AT_ONCE_MAX = 100;
 
@@ -174,7 +180,7 @@ export function* readRange(
     const kv = bulk?.next(mainAt(entry, at), subAt(entry, at)) ?? pairAt(pairs, options, entry, at);
     kvs.push(kv);
     size.bytes += pairBytes(kv);
-    return kv.length;
+    return isSorted && bulk === null ? Math.max(kv.length, SAMPLE_ROW_BYTES) : kv.length;
   };
   let counted = 0;
   const visit = (entry: KeyEntry): number => {
