@@ -79,6 +79,7 @@ it.each([
   [{ behaveAs: 'etcd-node' }, 1],
   [{}, 2],
   [{ heartbeatInterval: 20, electionTimeout: 200 }, 1],
+  [{ electionTimeout: 200 }, 1],
 ] as const)(
   'with the options %j, the election timeout gives a minimum lease TTL of %i s',
   async (options, ttl) => {

@@ -38,6 +38,14 @@ describe('the log options', () => {
     await expect(startEtcd({ logOutputs: [join(newFile(), 'x')] })).rejects.toThrow(ValueError);
   });
 
+  it.each([{}, { log: 'info' }, { keepLog: true }])(
+    "refuse etcd's logger: 'zap', and say what to do (other options: %j)",
+    async (more) => {
+      const options: object = { ...more, logger: 'zap' };
+      await expect(startEtcd(options)).rejects.toThrow("not a string: remove it, and pass log: '");
+    },
+  );
+
   it.each([{}, { logOutputs: ['/dev/null'] }])(
     "make members' log lines available in serverLog() if keepLog is set (other options: %j)",
     async (more) => {
@@ -47,6 +55,35 @@ describe('the log options', () => {
       );
     },
   );
+});
+
+describe('a short election timeout', () => {
+  it('needs no heartbeat interval in a cluster', async () => {
+    await using cluster = await startCluster(3, { electionTimeout: 200, time: 'manual' });
+    await cluster.client.put('a', '1');
+    expect(await cluster.dump()).toEqual({ a: '1' });
+  });
+
+  it('needs no heartbeat interval in a single member', async () => {
+    await using etcd = await startEtcd({ electionTimeout: 200 });
+    expect(await etcd.dump()).toEqual({});
+  });
+
+  it.each<[EtcdOptions, number | undefined]>([
+    [{}, undefined],
+    [{ electionTimeout: 500 }, undefined],
+    [{ electionTimeout: 499 }, 49],
+    [{ electionTimeout: '200ms' }, 20],
+    [{ electionTimeout: 5 }, 1],
+    [{ electionTimeout: 200, heartbeatInterval: 40 }, 40],
+  ])('with the options %j, sets the heartbeat interval to %s', (options, heartbeatInterval) => {
+    expect(planOf(options).settings.heartbeatInterval).toBe(heartbeatInterval);
+  });
+
+  it('is refused if the test also sets a heartbeat interval that is too long', async () => {
+    const options = { electionTimeout: 200, heartbeatInterval: 100 };
+    await expect(startEtcd(options)).rejects.toThrow('--heartbeat-interval[100ms]');
+  });
 });
 
 describe('a duration as text', () => {

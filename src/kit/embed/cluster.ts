@@ -29,7 +29,8 @@ import { StoreHandle } from './store-handle.ts';
 /**
  * Options for every member; the cluster chooses names and URLs. `heartbeatInterval` and
  * `electionTimeout` default to etcd's. With `behaveAs: 'etcd-node'`, in memory and in real time,
- * they default to 20 and 200, a fifth of that.
+ * they default to 20 and 200, a fifth of that. If you give an `electionTimeout` below 500 ms,
+ * `heartbeatInterval` defaults to a tenth of it.
  */
 export type ClusterOptions = Omit<
   EtcdOptions,
