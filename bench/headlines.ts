@@ -4,33 +4,26 @@ import { type Result, type Results, valuesOf } from './results.ts';
 import { grouped } from './row.ts';
 import { isInconclusive, median, ratioOf } from './statistics.ts';
 
-const REQUEST_TIMEOUT_MS = 7000;
 /** Medians within this factor of each other are about equal. */
 const EQUAL_RATIO_MAX = 1.05;
 
-const ms = (value: number): string => `${grouped(value)} ms`;
-const mib = (value: number): string => `${grouped(value)} MiB`;
-const percent = (value: number): string => `${value.toFixed(1)} %`;
-const wait = (value: number): string =>
-  ms(value) + (value >= REQUEST_TIMEOUT_MS ? ": a request's timeout, not the election" : '');
+type Shown = (value: number, round: typeof Math.round) => string;
 
-type Compared = readonly [label: string, row: string, figure: string, shown: typeof ms];
+const count: Shown = (value, round) => grouped(round(value));
+const ms: Shown = (value, round) => `${count(value, round)} ms`;
+const mib: Shown = (value, round) => `${count(value, round)} MiB`;
+const percent: Shown = (value, round) => `${(round(10 * value) / 10).toFixed(1)} % of a core`;
 
+type Compared = readonly [label: string, row: string, figure: string, shown: Shown];
+
+/** Each label must make sense to a reader who has not seen the benchmark page. */
 const COMPARED: readonly Compared[] = [
-  ['Writes per second, one client, cold', 'three-put-1', 'cold.rate', grouped],
-  ['The same, warm', 'three-put-1', 'warm.rate', grouped],
-  ['Writes per second, 500 clients, cold', 'three-put-500', 'cold.rate', grouped],
-  ['The same, warm', 'three-put-500', 'warm.rate', grouped],
-  ['Latency (p99) of those writes, cold', 'three-put-500', 'cold.p99', ms],
-  ['CPU use at ten writes a second', 'light', 'share', percent],
-  ['Longest wait when the leader is killed', 'failover-kill', 'wait', wait],
-  ['Restart with a million keys', 'million', 'restartMs', ms],
-  ['CPU time of a cold list of 100 000 aged keys', 'aged-small', 'list-first.cpu', ms],
-  ['CPU time to compact them, with little to delete', 'aged-small', 'compact-routine.cpu', ms],
-  ['Peak memory, empty', 'start', 'rss', mib],
-  ['Private memory, empty', 'start', 'anon', mib],
-  ['Peak memory, a million keys', 'million', 'rss', mib],
-  ['Private memory, a million keys', 'million', 'anon', mib],
+  ['Writes per second from 500 clients, after a warm-up', 'three-put-500', 'warm.rate', count],
+  ['Write latency (p99) with 500 clients, without a warm-up', 'three-put-500', 'cold.p99', ms],
+  ["Time to a new leader after the leader's process is killed", 'failover-kill', 'election', ms],
+  ['CPU use of each member at ten writes a second', 'light', 'share', percent],
+  ['Restart of a single member with a million keys', 'million', 'restartMs', ms],
+  ['Peak memory of a single, empty member', 'start', 'rss', mib],
 ];
 
 interface Line {
@@ -51,14 +44,19 @@ function isLeftOut(result: Result, figure: string): boolean {
   return figure === 'anon' && valuesOf(result, 0, figure).length === 0;
 }
 
+function tableOf(heads: readonly string[], body: readonly (readonly string[])[]): string {
+  return [heads, heads.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`).join('\n');
+}
+
 /** A single commit is named below the table, and several get a column. */
-function tableOf(heads: readonly string[], lines: readonly Line[]): string {
-  const commits = lines.map(({ result }) => result.conditions.commit);
-  const isMixed = new Set(commits).size > 1;
-  const columns = isMixed ? [...heads, 'Commit'] : heads;
-  const body = lines.map(({ cells }, i) => (isMixed ? [...cells, commits[i]] : cells));
-  const rows = [columns, columns.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`);
-  return rows.join('\n') + (isMixed ? '' : `\n\nThe figures are from commit ${commits[0]}.`);
+function tableWithCommits(heads: readonly string[], lines: readonly Line[]): string {
+  const commits = new Set(lines.map(({ result }) => result.conditions.commit));
+  if (commits.size > 1) {
+    const body = lines.map(({ result, cells }) => [...cells, result.conditions.commit]);
+    return tableOf([...heads, 'Commit'], body);
+  }
+  const body = lines.map(({ cells }) => cells);
+  return `${tableOf(heads, body)}\n\nThe figures are from commit ${[...commits].join()}.`;
 }
 
 /** It is better if the values of `first` are the higher ones. */
@@ -69,25 +67,30 @@ function verdictOf(first: readonly number[], second: readonly number[]): string 
   return gain > 1 ? 'better' : 'worse';
 }
 
+/** Both sides are rounded against etcd-node. The page of results names the commits. */
 export function comparisonTable(results: Results): string {
-  const lines = COMPARED.flatMap(([label, row, figure, shown]) => {
+  const body = COMPARED.map(([label, row, figure, shown]) => {
     const result = resultOf(results, row);
-    if (isLeftOut(result, figure)) return [];
     const [ours, theirs] = [valuesOf(result, 0, figure), valuesOf(result, 1, figure)];
-    const verdict = figure.endsWith('.rate') ? verdictOf(ours, theirs) : verdictOf(theirs, ours);
-    return { result, cells: [label, shown(median(ours)), shown(median(theirs)), verdict] };
+    const isRate = figure.endsWith('.rate');
+    return [
+      label,
+      shown(median(ours), isRate ? Math.floor : Math.ceil),
+      shown(median(theirs), isRate ? Math.ceil : Math.floor),
+      isRate ? verdictOf(ours, theirs) : verdictOf(theirs, ours),
+    ];
   });
   const etcd = resultOf(results, 'start').conditions.sides[1] ?? '';
-  return tableOf(['', 'etcd-node', etcd, 'Result'], lines);
+  return tableOf(['', 'etcd-node', etcd, 'Result'], body);
 }
 
 export function memoryTable(executable: Results, npm: Results): string {
   const line = (label: string, results: Results, row: string, figure: string): Line[] => {
     const result = resultOf(results, row);
     if (isLeftOut(result, figure)) return [];
-    return [{ result, cells: [label, mib(median(valuesOf(result, 0, figure)))] }];
+    return [{ result, cells: [label, mib(median(valuesOf(result, 0, figure)), Math.round)] }];
   };
-  return tableOf(
+  return tableWithCommits(
     ['Load', 'Peak memory of a member'],
     [
       line('One member, just started', executable, 'start', 'rss'),

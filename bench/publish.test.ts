@@ -74,12 +74,12 @@ it.each(['commit', 'machine', 'node'])(
   },
 );
 
-it("the README's table names a single commit below it, and several in a column", () => {
+it('the table of memory names a single commit below it, and several in a column', () => {
   const results = saved('node26.json');
   for (const { conditions } of Object.values(results)) Object.assign(conditions, { commit: 'a' });
-  expect(comparisonTable(results)).toMatch(/\| Result \|\n.*from commit a\.$/s);
-  Object.assign(results['light']?.conditions ?? {}, { commit: 'b' });
-  expect(comparisonTable(results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|\n/s);
+  expect(memoryTable(results, results)).toMatch(/ of a member \|\n.*from commit a\.$/s);
+  Object.assign(results['million']?.conditions ?? {}, { commit: 'b' });
+  expect(memoryTable(results, results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|\n/s);
 });
 
 it('private memory is published only if the results have it', () => {
@@ -88,11 +88,10 @@ it('private memory is published only if the results have it', () => {
     const rounds = [[ours, theirs].map((more) => ({ rss: 90, restartMs: 1, ...more }))];
     for (const row of ['start', 'million']) Object.assign(results[row] ?? {}, { rounds });
     const page = pageOf('node26.json', results);
-    return [comparisonTable(results), memoryTable(results, saved('npm.json')), page];
+    return [memoryTable(results, saved('npm.json')), page];
   };
   expect(textsWith({}, {}).join()).not.toMatch(/private memory/i);
   expect(textsWith({ anon: 30 }, { anon: 7 })).toEqual([
-    expect.stringContaining('| Private memory, empty | 30 MiB | 7 MiB | worse |'),
     expect.stringContaining('files | 30 MiB |'),
     expect.stringContaining('private memory after that write, MiB | 30 / 7 |'),
   ]);
@@ -106,10 +105,23 @@ it.each([
   ['inconclusive', [80, 70, 110]],
 ])("the README's table says %s for the rates %j, where etcd has 100", (verdict, rates) => {
   const results = saved('node26.json');
-  const sideOf = (rate: number) => ({ 'cold.rate': rate, 'warm.rate': rate });
+  const sideOf = (rate: number) => ({ 'warm.rate': rate, 'cold.p99': 1 });
   const rounds = rates.map((rate) => [sideOf(rate), sideOf(100)]);
-  Object.assign(results['three-put-1'] ?? {}, { rounds });
+  Object.assign(results['three-put-500'] ?? {}, { rounds });
   expect(comparisonTable(results)).toContain(`| 100 | ${verdict} |`);
+});
+
+it("the README's table rounds both sides against etcd-node", () => {
+  const results = saved('node26.json');
+  const ours = { 'warm.rate': 200.9, 'cold.p99': 10.1, share: 1.01 };
+  const theirs = { 'warm.rate': 100.1, 'cold.p99': 20.9, share: 2.09 };
+  for (const row of ['three-put-500', 'light']) {
+    Object.assign(results[row] ?? {}, { rounds: [[ours, theirs]] });
+  }
+  const table = comparisonTable(results);
+  expect(table).toContain('| 200 | 101 |');
+  expect(table).toContain('| 11 ms | 20 ms |');
+  expect(table).toContain('| 1.1 % of a core | 2.0 % of a core |');
 });
 
 it.each([
