@@ -6,15 +6,13 @@ import { Etcd3 } from 'etcd3';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import * as face from '../../src/index.ts';
-import { clusterTest, test } from '../../src/vitest.ts';
+import { test, useEtcd } from '../../src/vitest.ts';
 import { blocksOf } from '../support/markdown.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'etcd-node': face,
-  'etcd-node/jest': { test },
-  'etcd-node/node-test': { clusterTest, test },
+  'etcd-node/node-test': { useEtcd },
   'etcd-node/vitest': { test },
-  '@jest/globals': { expect },
   etcd3: { Etcd3 },
   'node:test': { after: afterAll, afterEach, before: beforeAll, beforeEach, test: it },
   'node:assert/strict': { default: assert },
@@ -23,8 +21,8 @@ const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 const IMPORT = /^import (\w+|\{ [^}]* \}) from '([^']+)';\n/gm;
 const AsyncFunction = (async () => undefined).constructor as FunctionConstructor;
 
-const guide = ['manual-time', 'embedded']
-  .map((name) => readFileSync(new URL(`../../docs/testing/${name}.md`, import.meta.url), 'utf8'))
+const guide = ['testing/manual-time', 'testing/embedded', 'reference/test-kit']
+  .map((name) => readFileSync(new URL(`../../docs/${name}.md`, import.meta.url), 'utf8'))
   .join('');
 
 let chapter = 'Manual time';

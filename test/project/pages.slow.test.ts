@@ -23,7 +23,9 @@ const ELSEWHERE = new Map([
   ['docs/testing/other-languages.md', 'test/kit/serve.medium.test.ts'],
   ['docs/operating/migrating.md', 'test/cluster/takeover.cluster.test.ts'],
   ['docs/testing/simulation.md', 'test/cluster/sim/guide.medium.test.ts'],
+  ['docs/testing/simulating-production-code.md', 'test/cluster/sim/production-code.medium.test.ts'],
   ['docs/testing/embedded.md', 'test/project/guide.test.ts'],
+  ['docs/reference/test-kit.md', 'test/project/guide.test.ts'],
   ['docs/testing/manual-time.md', 'test/project/guide.test.ts'],
   ['docs/testing/README.md', 'test/kit/examples.slow.test.ts'],
 ]);
@@ -37,7 +39,10 @@ const STATES = new Map([['docs/operating/cluster.md', 'test/project/operating-st
 /** Pages whose commands another page continues, in the same shell. */
 const CONTINUED_BY = new Map([['docs/operating/cluster.md', 'docs/operating/recovery.md']]);
 /** What differs from run to run in a page's output. */
-const VARYING = new Map([['docs/testing/calls.md', /\d+\.\d+s/g]]);
+const VARYING = new Map([
+  ['docs/testing/calls.md', /\d+\.\d+s/g],
+  ['docs/testing/faults.md', /.* ->/g],
+]);
 /** Pages that start a cluster, and take up to about a minute. */
 const LONG = ['docs/operating/cluster.md', 'docs/patroni/lab.md'];
 

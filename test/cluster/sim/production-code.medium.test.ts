@@ -1,4 +1,4 @@
-/** The programs of docs/testing/simulation.md that need a process of their own, on the built package. */
+/** The programs about production code in docs/testing, each in its own process, on the built package. */
 
 import { execFile } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -18,12 +18,12 @@ it("the simulator finds two simultaneous leaders in the etcd3 package's election
 });
 
 it('each simulated worker can load a fresh copy of a module, whose etcd client is simulated too', async () => {
-  const page = readFileSync(join(ROOT, 'docs/testing/simulation.md'), 'utf8');
+  const page = readFileSync(join(ROOT, 'docs/testing/simulating-production-code.md'), 'utf8');
   const dir = mkdtempSync(join(tmpdir(), 'etcd-fresh-'));
   for (const name of ['app', 'node_modules']) mkdirSync(join(dir, name));
   symlinkSync(ROOT, join(dir, 'node_modules/etcd-node'), 'junction');
   const files = {
-    'test.mjs': firstCode(page, 'js', { after: '### Fresh module state' }),
+    'test.mjs': firstCode(page, 'js', { after: '## Fresh module state' }),
     'app/shared.cjs': `
       exports.client = require('etcd-node').connect('etcd.invalid:2379', { timeoutMs: 100000 });
       exports.sleep = require('node:util').promisify(setTimeout);
