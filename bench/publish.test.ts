@@ -6,6 +6,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { SECTIONS } from './chart.ts';
 import { comparisonTable, memoryTable } from './headlines.ts';
 import { publishedFiles, readTrials, resultsPage, withTable } from './publish.ts';
+import { planningFigure, type TrialResult } from './reconnect/series.ts';
 import { type Result, type Results, readResults, writeResults } from './results.ts';
 import { rowsNamed } from './rows.ts';
 
@@ -133,4 +134,19 @@ it('a table replaces the marked part of a page, which must exist', () => {
   const page = (table: string): string => `a\n<!-- results -->\n${table}\n<!-- /results -->\nb`;
   expect(withTable(page('old'), 'new')).toBe(page('new'));
   expect(() => withTable('a', 'new')).toThrow('no place for the results');
+});
+
+it('the planning figure is the largest fleet that no event harmed on this build', () => {
+  const figureOf = (...trials: object[]): string => {
+    const good = { side: 'etcd-node', verdict: 'recovered', leasesLost: 0, demoted: 0 };
+    return planningFigure(trials.map((trial) => ({ ...good, ...trial }) as TrialResult));
+  };
+  const kills = [300, 600].map((nodes) => ({ event: 'kill', nodes }));
+  const harmless = { event: 'restart', nodes: 150 };
+  const harmful = { event: 'restart', nodes: 300, demoted: 1 };
+  expect(figureOf(...kills)).toContain('up to 600 ');
+  expect(figureOf(...kills, harmless, harmful)).toContain('up to 150 ');
+  expect(figureOf(...kills, harmful)).toContain('fewer than 300 ');
+  expect(figureOf(...kills, { ...harmful, side: 'etcd 3.7.5' })).toContain('up to 600 ');
+  expect(() => figureOf()).toThrow('no result to publish');
 });

@@ -4,7 +4,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { chartOf, faultSummary } from './chart.ts';
 import { comparisonTable, memoryTable } from './headlines.ts';
-import { summaryTable, type TrialResult, trialsTable } from './reconnect/series.ts';
+import { planningFigure, summaryTable, type TrialResult, trialsTable } from './reconnect/series.ts';
 import { report } from './report.ts';
 import { type Results, readResults } from './results.ts';
 import { GROUPS, type Group } from './row.ts';
@@ -97,8 +97,6 @@ export function publishedFiles(): Record<string, string> {
   const directory = join(ROOT, 'bench/results');
   const main = readResults(join(directory, 'node26.json'));
   const npm = readResults(join(directory, 'npm.json'));
-  // The manual describes today's product, so earlier releases are only on the page of tables.
-  const fleets = readTrials(directory).filter(({ side }) => !side.startsWith('etcd-node '));
   const updated = (path: string, table: string) => ({
     [path]: withTable(readFileSync(join(ROOT, path), 'utf8'), table),
   });
@@ -107,7 +105,7 @@ export function publishedFiles(): Record<string, string> {
     'bench/results/ratios.svg': chartOf(main),
     ...updated('README.md', comparisonTable(main)),
     ...updated('docs/operating/sizing.md', memoryTable(main, npm)),
-    ...updated('docs/patroni/cluster.md', summaryTable(fleets)),
+    ...updated('docs/patroni/cluster.md', planningFigure(readTrials(directory))),
   };
 }
 

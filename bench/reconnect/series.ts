@@ -70,22 +70,43 @@ export function trialRow(result: TrialResult): string {
   ]);
 }
 
+/** The smallest size that failed, and the largest size below it, which is 0 if there is none. */
+function boundsOf(series: readonly TrialResult[], passes: (result: Outcome) => boolean) {
+  const failed = Math.min(...series.filter((one) => !passes(one)).map(({ nodes }) => nodes));
+  const below = series.map(({ nodes }) => nodes).filter((nodes) => nodes < failed);
+  return { passed: Math.max(0, ...below), failed };
+}
+
 /** Names the largest size that passed and is below every size that failed. */
 function largest(series: readonly TrialResult[], passes: (result: Outcome) => boolean): string {
-  const failed = Math.min(...series.filter((one) => !passes(one)).map(({ nodes }) => nodes));
-  const passed = series.map(({ nodes }) => nodes).filter((nodes) => nodes < failed);
-  if (passed.length === 0) return `under ${grouped(failed)}`;
-  return grouped(Math.max(...passed)) + (Number.isFinite(failed) ? '' : ' or more');
+  const { passed, failed } = boundsOf(series, passes);
+  if (passed === 0) return `under ${grouped(failed)}`;
+  return grouped(passed) + (Number.isFinite(failed) ? '' : ' or more');
 }
 
 function distinct(results: readonly TrialResult[], key: 'side' | 'event' | 'about'): string[] {
   return [...new Set(results.map((result) => result[key]))];
 }
 
+const recovered = ({ verdict }: Outcome): boolean => verdict === 'recovered';
+const unharmed = (one: Outcome): boolean => recovered(one) && one.leasesLost + one.demoted === 0;
+
+/** The figure of the manual: the largest fleet that every event left unharmed on this build. */
+export function planningFigure(results: readonly TrialResult[]): string {
+  const own = results.filter(({ side }) => side === 'etcd-node');
+  if (own.length === 0) throw new Error('the fleet has no result to publish');
+  const bounds = distinct(own, 'event').map((event) => {
+    const series = own.filter((one) => one.event === event);
+    return boundsOf(series, unharmed);
+  });
+  const passed = Math.min(...bounds.map((one) => one.passed));
+  const failed = Math.min(...bounds.map((one) => one.failed));
+  const size = passed === 0 ? `fewer than ${grouped(failed)}` : `up to ${grouped(passed)}`;
+  return `**Plan for ${size} Patroni nodes on one etcd cluster.**`;
+}
+
 export function summaryTable(results: readonly TrialResult[]): string {
   const sides = distinct(results, 'side');
-  const recovered = ({ verdict }: Outcome): boolean => verdict === 'recovered';
-  const unharmed = (one: Outcome): boolean => recovered(one) && one.leasesLost + one.demoted === 0;
   const rows = distinct(results, 'event').map((event) => {
     const cells = sides.map((side) => {
       const series = results.filter((one) => one.side === side && one.event === event);
