@@ -128,7 +128,7 @@ describe.runIf(isInstalled)('with Patroni 5', { timeout: 2 * LAB_MS_MAX }, () =>
       'watchdog.mode': 'required',
     };
     const { code, output } = await check(test, values, [SITES], [...'aab']);
-    expect(output).toContain('it survived 16 of 16 failures');
+    expect(output).toContain('it survived 16 of 16 scenarios');
     expect(code, output).toBe(0);
   });
 

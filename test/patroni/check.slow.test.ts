@@ -185,7 +185,7 @@ it.each([
   [
     ['--only', 'patroni-hang,node-crash,fire'],
     {},
-    /unknown failure "fire"; expected one of switchover/,
+    /unknown scenario "fire"; expected one of switchover/,
   ],
   [['--sites', 'a=pg1,etcd1/b=pg1'], {}, /pg1 must be in exactly one site/],
   [['--wal', '1TB'], {}, /--wal must be 0 or a size/],

@@ -351,7 +351,7 @@ describe('lab patroni check', () => {
     expect(before).toMatch(
       /check \S+given.yml --sandbox=false --only=switchover --advice=false --out=\S+ --postgresql-conf=CONF_FILE --members=\w+ '--accept=a b,citus,pre_promote,archive_command'\n/,
     );
-    expect(stdout).toMatch(/it survived 1 of 1 failures, 1 of them on conditions; only/);
+    expect(stdout).toMatch(/it survived 1 of 1 scenarios, 1 of them on conditions; only/);
   });
 
   it('proposes to run the commands if none of them needs a backup repository', async () => {
@@ -379,10 +379,10 @@ describe('lab patroni check', () => {
     expect(stdout).toMatch(/^UNKNOWN +switchover .*^UNKNOWN .*; not tested: no-sandbox$/ms);
   });
 
-  it('says how many failures ran, and names a fault in one that did not', async () => {
+  it('says how many scenarios ran, and names a defect in one that did not', async () => {
     const { code, stdout } = await checkFile(GUARDED, 'dcs-outage');
     expect(code).toBe(0);
-    expect(stdout).toMatch(/did not run: .*\[watchdog-timeout\].*only 1 of the 12 failures ran/s);
+    expect(stdout).toMatch(/did not run: .*\[watchdog-timeout\].*only 1 of the 12 scenarios ran/s);
   });
 
   it('writes only the change, which cures the file when Patroni merges it', async () => {

@@ -1,6 +1,8 @@
 /**
  * Gives every finding of `check` its effect on the exit code. Invariant: a finding is made only by
  * the functions here, whose types take only the rules of the table.
+ *
+ * The messages and the manual say "scenario" for a `Failure`, and "defect" for a `FAULT`.
  */
 
 import type { Caveat } from '../scenario/result.ts';

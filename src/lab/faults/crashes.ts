@@ -49,7 +49,7 @@ async function whileLagging<T>(
   };
   using _ = lab.links.peers.add(rule);
   const fromId = lab.probes.nextId;
-  lab.timeline.action(`the replication of ${primary} is held before the failure`);
+  lab.timeline.action(`the replication of ${primary} is held before the fault`);
   await Promise.all([checkStreams(lab, rule), sleep(lab, LAG_MS)]);
   // Safety: wait for a commit during the lag. On a slow machine, sleeping does not ensure one.
   const obstacle = async (): Promise<string | null> => {

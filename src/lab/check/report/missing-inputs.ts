@@ -64,12 +64,12 @@ export function describeMissing(
   const lines = [
     counted.length > 0 && `These findings rule out exit code 0: ${idsOf(counted).join(', ')}.`,
     others.length > 0 &&
-      `These matter only to the failures that --only leaves out: ${idsOf(others).join(', ')}.`,
+      `These matter only to the scenarios that --only leaves out: ${idsOf(others).join(', ')}.`,
     'To settle them, replace any words in capitals, verify what you accept, and run:',
     `  ${commandFor(call, flags, [...counted, ...others])}`,
     counted.length > 0 &&
       call.isSet('run') &&
-      'The failures run all the same, because they may still find lost commits.',
+      'The scenarios run anyway, because they may still find lost commits.',
   ];
   return `${lines.filter(Boolean).join('\n')}\n`;
 }

@@ -30,9 +30,9 @@ export function* limitsOf({ options, walBytes }: Subject): Generator<string> {
   yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
   yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
   if (walBytes > 0) {
-    yield `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in other failures than partition and standby-loss.`;
+    yield `A rejoin after more than ${walBytes / MB} MB of WAL (--wal), or after much WAL in scenarios other than partition and standby-loss.`;
   }
-  yield 'Other pairs of failures, and other moments of a failure: each ran once.';
+  yield 'Other pairs of faults, and other timings of a fault: each scenario ran once.';
   if (!options.sites) yield 'The loss of a site or of one etcd member among several (--sites).';
   if (!options.haproxy) yield 'Clients behind a load balancer (--haproxy).';
   yield options.allowCommands

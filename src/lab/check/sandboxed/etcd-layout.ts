@@ -114,7 +114,7 @@ export function addEtcdStandIns(
     const text = `etcd has no quorum without the machine of ${settings['name']}.`;
     standIns.add(
       'etcd',
-      'each failure hits only some members',
+      'each fault hits only some members',
       fails('etcd-on-nodes', MACHINE_LOSS, text),
     );
   }

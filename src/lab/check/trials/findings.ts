@@ -191,7 +191,7 @@ function* notesOnRun(topic: Topic | null, observation: Observation): Generator<s
   if (topic === 'rejoin' && demands.walBytes > 0) {
     const kept =
       settings.wal_keep_size === '' ? '' : `, with wal_keep_size ${settings.wal_keep_size} MB`;
-    const when = hasLostPrimary ? 'before the failure and as much during it' : 'during the failure';
+    const when = hasLostPrimary ? 'before the fault and as much during it' : 'during the fault';
     yield `in ${failure.name}, the rejoin followed ${demands.walBytes / MB} MB of WAL ${when}${kept}`;
   }
 }
@@ -323,7 +323,7 @@ function withinBudget(observation: Observation): Conditional {
       observed: `the leader key can last ${seconds(ttlMs)}, which exceeds ${budget}`,
     };
   }
-  const lucky = `the failure strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
+  const lucky = `the fault strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
   const caveats = ms > 0 && ms + loopMs > budgetMs ? [onlyIf('timing', {}, lucky)] : [];
   return { status: 'passed', observed: `${downtime} is within ${budget}`, caveats };
 }
