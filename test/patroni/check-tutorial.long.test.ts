@@ -15,12 +15,12 @@ it("the tutorial's check finds lost writes, and none once its advice is applied"
   await expectTutorial('check-patroni', CHECK_FIGURES);
 });
 
-it("the manual's file passes every failure", { timeout: PAGE_MS_MAX }, async () => {
+it("the manual's file passes every scenario", { timeout: PAGE_MS_MAX }, async () => {
   const [, file = ''] =
-    /```yaml\n(.*?)```/s.exec(readFileSync('docs/patroni/check.md', 'utf8')) ?? [];
+    /```yaml\n(.*?)```/s.exec(readFileSync('docs/patroni/settings.md', 'utf8')) ?? [];
   const run = startCheck(file, ['--patroni', PATRONI]);
   const { code } = await run.program.end(PAGE_MS_MAX);
-  expect(run.program.output).toContain('CONDITIONAL patroni.yml: it survived 12 of 12 failures');
+  expect(run.program.output).toContain('CONDITIONAL patroni.yml: it survived 12 of 12 scenarios');
   expect(run.result.readings.map(({ id }) => id)).toEqual(['watchdog']);
   expect(code).toBe(0);
 });

@@ -110,7 +110,7 @@ it.each(readdirSync('docs/patroni/scenarios'))(
   (name) => {
     const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
     expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
-    expect(readFileSync('docs/patroni/lab.md', 'utf8')).toContain(
+    expect(readFileSync('docs/patroni/scenarios.md', 'utf8')).toContain(
       `\`${name.replace('.yml', '')}\``,
     );
   },
