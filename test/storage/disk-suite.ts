@@ -48,6 +48,9 @@ export function diskSuite(
         expect(text(await file.read(6, 100))).toBe('world');
         expect(text(await file.read(11, 5))).toBe('');
         expect(text(await file.read(50, 5))).toBe('');
+        const target = Buffer.alloc(7, '.');
+        expect([50, 0, 6].map((offset) => file.readNow(offset, target))).toEqual([0, 7, 5]);
+        expect(text(target)).toBe('world w');
         await file.sync();
         file.syncNow();
         await file.close();

@@ -40,7 +40,10 @@ export class TableCursor {
     this.#sought = key;
     let order = isForward ? this.#skipBelow(key) : -1;
     if (order < 0) {
-      this.#enter(this.#index.countBelow(Buffer.from(key, 'latin1')));
+      const block = this.#index.countBelow(Buffer.from(key, 'latin1'));
+      // The index may name this block for a key beyond its last one.
+      if (isForward && block === this.#block) return false;
+      this.#enter(block);
       if (this.#block >= 0) order = this.#skipBelow(key);
     }
     return order === 0 && !this.entry.isDeletion;
