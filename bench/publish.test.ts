@@ -80,7 +80,7 @@ it('the table of memory names a single commit below it, and several in a column'
   for (const { conditions } of Object.values(results)) Object.assign(conditions, { commit: 'a' });
   expect(memoryTable(results, results)).toMatch(/ of a member \|\n.*from commit a\.$/s);
   Object.assign(results['million']?.conditions ?? {}, { commit: 'b' });
-  expect(memoryTable(results, results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|\n/s);
+  expect(memoryTable(results, results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|$/s);
 });
 
 it('private memory is published only if the results have it', () => {

@@ -18,7 +18,7 @@ const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'node:assert/strict': { default: assert },
   vitest: { expect },
 };
-const IMPORT = /^import (\w+|\{ [^}]* \}) from '([^']+)';\n/gm;
+const IMPORT = /^import (\w+|\{ [^}]* \}) from '([^']+)';.*\n/gm;
 const AsyncFunction = (async () => undefined).constructor as FunctionConstructor;
 
 const guide = ['testing/manual-time', 'testing/embedded', 'reference/test-kit']
