@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { sourceOf } from '../../test/support/bytes-source.ts';
-import { BboltError, readMeta, writeMeta } from './format.ts';
+import { BboltError, PageFlag, readMeta, writeHead, writeMeta } from './format.ts';
 import { BboltReader } from './reader.ts';
 
 const FOLDER = new URL('../../test/fixtures/bbolt/', import.meta.url);
@@ -142,6 +142,22 @@ describe('corruption', () => {
     await expect(read(fixture('3keys').subarray(0, ROOT + 100))).rejects.toThrow(
       'page 2: the file is truncated',
     );
+  });
+
+  it('is reported: branches that share an empty leaf', async () => {
+    const image = fixture('3keys');
+    const [branch, leaf] = [2, 3].map((id) =>
+      image.subarray(id * PAGE, (id + 1) * PAGE).fill(0),
+    ) as [Buffer, Buffer];
+    writeHead(leaf, { id: 3, flags: PageFlag.LEAF, count: 0, overflow: 0 });
+    writeHead(branch, { id: 2, flags: PageFlag.BRANCH, count: 100, overflow: 0 });
+    for (let i = 0, at = 16; i < 100; i++, at += 16) {
+      branch[2000 + i] = i;
+      branch.writeUInt32LE(2000 + i - at, at);
+      branch.writeUInt32LE(1, at + 4);
+      branch.writeUInt32LE(3, at + 8);
+    }
+    await expect(read(image)).rejects.toThrow('page 3: pages are used twice');
   });
 
   it('is reported: a cycle of branch pages', async () => {

@@ -141,12 +141,13 @@ export async function openBboltFile(
   return reader;
 }
 
-/** Reads pages by number. Each is valid until the next is read. */
+/** Reads the pages of one tree by number. Each is valid until the next is read. */
 class Pages {
   readonly #meta: BboltMeta;
   readonly #window: ReadWindow;
   /** The length of the last page. The next is probably as long, and then takes only one read. */
   #likelyBytes = 0;
+  #pagesRead = 0;
 
   constructor(source: BboltSource, meta: BboltMeta) {
     this.#meta = meta;
@@ -164,6 +165,9 @@ class Pages {
     if (id + head.overflow >= pages) {
       throw new BboltError(id, `overflows by ${head.overflow} pages, beyond the end`);
     }
+    this.#pagesRead += 1 + head.overflow;
+    // Without this, a file whose branches share their children would take quadratic time.
+    if (this.#pagesRead > pages + DEPTH_MAX) throw new BboltError(id, 'pages are used twice');
     const page = head.overflow === 0 ? first : this.#read(id, 1 + head.overflow);
     this.#likelyBytes = Math.min(page.length, READ_AHEAD_BYTES_MAX);
     return page;

@@ -229,7 +229,7 @@ async function load(
     const rows = await replaceRows(engine, {
       items,
       records(batch) {
-        index.addAll(batch);
+        index.addImported(batch);
         startup?.progressed();
       },
       yieldToLoop,

@@ -13,7 +13,7 @@ import { type CheckpointChunk, readCheckpoint, type StoreRevisions } from './ind
 import { isLive, newEntry, recordPut } from './key-index.ts';
 import { visitPages } from './pages.ts';
 import {
-  checkRecordKeyAt,
+  checkRecordKeys,
   firstRowOf,
   isTombstoneAt,
   mainRevisionAt,
@@ -76,11 +76,16 @@ export class IndexBuilder implements KeyIndex {
   /** Indexes a batch of rows in order, without allocating a string for each row key. */
   addAll(rows: PackedRows): void {
     for (let at = 0; at < rows.length; at++) {
-      checkRecordKeyAt(rows, at);
       const main = mainRevisionAt(rows, at);
       const sub = subRevisionAt(rows, at);
       this.#add(main, sub, isTombstoneAt(rows, at), rows.valueAt(at));
     }
+  }
+
+  /** Like `addAll`, for rows from a snapshot file, whose keys may be malformed. */
+  addImported(rows: PackedRows): void {
+    checkRecordKeys(rows);
+    this.addAll(rows);
   }
 
   #add(main: Revision, sub: number, tombstone: boolean, value: EncodedKeyValue): void {

@@ -6,12 +6,10 @@
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
+import { radixOrder } from '../base/radix-order.ts';
 import type { Steps } from '../base/steps.ts';
 import { EMPTY_BYTES, type Revision } from '../base/types.ts';
 import { recordRowKey } from './record.ts';
-
-/** The base of the radix sort, which takes a fifth of the time of comparing. */
-const RADIX = 2048;
 
 export class BulkRead {
   readonly #rows: Pick<Rows, 'get' | 'inMemory'>;
@@ -38,14 +36,7 @@ export class BulkRead {
 
   /** Reads the unread rows, and adds their bytes to `size`. */
   *finish(size: { bytes: number }, stepKeysMax: number): Steps<void> {
-    let order: Uint32Array = new Uint32Array(this.#mains.length).map((_, i) => i);
-    for (const column of [this.#subs, this.#mains]) {
-      const max = column.reduce((a, b) => Math.max(a, b), 0);
-      for (let unit = 1; unit <= max; unit *= RADIX) {
-        order = sortedByDigit(order, column, unit);
-        yield;
-      }
-    }
+    const order = yield* radixOrder([this.#subs, this.#mains]);
     for (let at = 0; at < order.length; yield) {
       at += this.#step(order.subarray(at, at + stepKeysMax), size);
     }
@@ -64,16 +55,4 @@ export class BulkRead {
     }
     return count;
   }
-}
-
-/** Sorts indexes into `column` stably, by the digit of their values that is worth `unit`. */
-function sortedByDigit(order: Uint32Array, column: readonly number[], unit: number): Uint32Array {
-  const digits = column.map((value) => (value / unit) & (RADIX - 1));
-  const starts = new Uint32Array(RADIX + 1);
-  for (const digit of digits) (starts[digit + 1] as number)++;
-  for (let digit = 1; digit < RADIX; digit++)
-    (starts[digit] as number) += starts[digit - 1] as number;
-  const sorted = new Uint32Array(order.length);
-  for (const at of order) sorted[(starts[digits[at] as number] as number)++] = at;
-  return sorted;
 }

@@ -89,12 +89,14 @@ export function parseRecordKey(key: RowKey): RecordKey {
   };
 }
 
-/** Checks a packed row's key as `parseRecordKey` does. It lacks the bucket's letter. */
-export function checkRecordKeyAt({ bytes, bounds }: PackedRows, at: number): void {
-  const start = bounds[2 * at] as number;
-  const length = (bounds[2 * at + 1] as number) - start + 1;
-  const isTombstone = length === LENGTH + 1 && bytes[start + LENGTH - 1] === TOMBSTONE;
-  assert((length === LENGTH || isTombstone) && bytes[start + 8] === SEPARATOR, NAMED_BY_REVISION);
+/** Checks the keys of rows from a file, as `parseRecordKey` does. They lack the bucket's letter. */
+export function checkRecordKeys({ bytes, bounds, length: rows }: PackedRows): void {
+  for (let at = 0; at < rows; at++) {
+    const start = bounds[2 * at] as number;
+    const length = (bounds[2 * at + 1] as number) - start + 1;
+    const isTombstone = length === LENGTH + 1 && bytes[start + LENGTH - 1] === TOMBSTONE;
+    assert((length === LENGTH || isTombstone) && bytes[start + 8] === SEPARATOR, NAMED_BY_REVISION);
+  }
 }
 
 // This and the next two functions parse one field of a packed row's key in place.

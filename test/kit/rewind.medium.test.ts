@@ -1,4 +1,4 @@
-/** `checkpoint` and `rewind`, as docs/testing/rewind.md describes them. */
+/** `checkpoint` and `rewind`, as docs/testing/rewind.md and the kit's reference describe them. */
 
 import { describe, expect, it, vi } from 'vitest';
 import { errors } from '../../src/base/errors.ts';

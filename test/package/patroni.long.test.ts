@@ -144,7 +144,7 @@ async function restore(patroni: PatroniPrimary): Promise<void> {
   patroni.startAgain();
 }
 
-/** Runs the manual's last step of the way back. This Patroni is not a service. */
+/** Runs the manual's step for Patroni of the way back. This Patroni is not a service. */
 async function resume(patroni: PatroniPrimary): Promise<void> {
   for (const command of manual('del --prefix').split('\n')) {
     if (command === 'systemctl stop patroni') await patroni.stop();

@@ -26,7 +26,7 @@ import {
 import { initialClusterUrls } from '../../config/start.ts';
 import { parseUrls } from '../../config/url.ts';
 import type { Log } from '../../log/log.ts';
-import { encodeCompactRevision, recordRowKey } from '../../mvcc/record.ts';
+import { checkRecordKeys, encodeCompactRevision, recordRowKey } from '../../mvcc/record.ts';
 import { systemClock } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
 import { resolveHost } from '../../platform/hosts.ts';
@@ -213,7 +213,8 @@ export async function fillRows(
   const rewind = new Rewind(options.revision);
   const v2 = new V2BucketReader();
   const loaded = await replaceRows(engine, {
-    items: rewind.filter(v2.filter(items)),
+    items: rewind.filter(v2.collect(items)),
+    records: checkRecordKeys,
     without: [buckets.members, buckets.membersRemoved],
     async yieldToLoop(bytes) {
       options.advance(bytes);

@@ -17,6 +17,7 @@ import {
 } from '../../bbolt/reader.ts';
 import { keyOf } from '../../codec/key-value.ts';
 import { parseRecordKey } from '../../mvcc/record.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
 import { rowsIn } from '../../replica/snapshot/snapshot-file.ts';
 import { checkHash, integrityText, openSnapshot, withFile } from './snapshot-file.ts';
 import { findDatabase } from './stopped-member.ts';
@@ -57,7 +58,7 @@ async function statusOf(
   await requireBuckets(found);
   for (const bucket of found) {
     walk.hash = crc32c(Buffer.from(bucket.name, 'latin1'), walk.hash);
-    walkBucket(reader, bucket, walk, advance);
+    await walkBucket(reader, bucket, walk, advance);
   }
   return {
     hash: walk.hash,
@@ -94,14 +95,15 @@ async function requireBuckets(found: readonly BboltBucket[]): Promise<void> {
   for await (const _ of rowsIn({ items: items(), yieldToLoop: async () => {} }));
 }
 
-function walkBucket(
+async function walkBucket(
   reader: BboltReader,
   bucket: BboltBucket,
   walk: Walk,
   advance: (bytes: number) => void,
-): void {
+): Promise<void> {
   const leaves = reader.items(bucket);
-  for (;;) {
+  // Reads block, so a signal gets through only if this yields.
+  for (; ; await yieldToLoop()) {
     const leaf = checked(() => leaves.next());
     if (leaf.done === true) return;
     for (const item of leaf.value) addItem(walk, bucket.name, item);

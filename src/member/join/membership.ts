@@ -215,7 +215,7 @@ export class MembershipChanges {
         config.initialClusterState === 'existing';
       if (!staysLearner) await begin(clusterId);
       log[staysLearner ? 'warn' : 'info'](
-        'took the seat that was added for this member; catching up',
+        'joining with the ID that was added for this member; catching up',
         {
           ...idFields(clusterId, old),
           advice: staysLearner

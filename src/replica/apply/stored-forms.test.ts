@@ -257,9 +257,8 @@ describe('the v2 bucket of a snapshot file', () => {
       yield { name: 'key' };
       yield { name: 'v2store', items: values.map((value) => ({ value })) };
     };
-    const others: unknown[] = [];
-    for await (const part of reader.filter(parts() as never)) others.push(part);
-    expect([others, reader.isFound]).toEqual([[{ name: 'key' }], values.length > 0]);
+    const passed = await Array.fromAsync(reader.collect(parts() as never), ({ name }) => name);
+    expect([passed, reader.isFound]).toEqual([['key', 'v2store'], values.length > 0]);
     return reader;
   }
 

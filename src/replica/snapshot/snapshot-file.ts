@@ -348,11 +348,12 @@ export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
     found.add(name);
     const bucket = allBuckets.find((known) => known.name === name);
     // Skip unknown buckets, such as those left by older etcd versions.
-    if (bucket === undefined || without.includes(bucket)) continue;
-    const rows = new PackedRows(bucket.letter, items.bytes, items.bounds);
-    if (bucket === buckets.key) load.records?.(rows);
-    yield rows;
-    await yieldToLoop(rows.end - rows.start);
+    if (bucket !== undefined && !without.includes(bucket)) {
+      const rows = new PackedRows(bucket.letter, items.bytes, items.bounds);
+      if (bucket === buckets.key) load.records?.(rows);
+      yield rows;
+    }
+    await yieldToLoop(items.end - items.start);
   }
   for (const { name } of REQUIRED) {
     if (!found.has(name)) throw new Error(`it has no bucket ${name}`);

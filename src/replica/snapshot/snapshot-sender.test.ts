@@ -255,7 +255,12 @@ describe('a snapshot file', () => {
       for await (const { prefix } of rows) seen.yielded.push(prefix);
     };
     await load('key', 'lease', 'members', 'meta', 'test');
-    expect(seen).toEqual({ recorded: ['kb'], yielded: ['k', 'l', 'm', 'o'], bytes: [4, 4, 4, 4] });
+    // An unknown bucket yields to the event loop too.
+    expect(seen).toEqual({
+      recorded: ['kb'],
+      yielded: ['k', 'l', 'm', 'o'],
+      bytes: [4, 4, 4, 4, 4],
+    });
     await expect(load('key', 'lease', 'meta')).rejects.toThrow('it has no bucket members');
   });
 

@@ -277,7 +277,7 @@ export async function loadPeerSnapshot(
       if (!isReceived) signal.throwIfAborted();
     };
     const index = new IndexBuilder();
-    const load = { records: (rows: PackedRows) => index.addAll(rows), yieldToLoop };
+    const load = { records: (rows: PackedRows) => index.addImported(rows), yieldToLoop };
     const { head, all } = await peekHead(untilAborted(body, signal));
     if (isInOrder(head))
       replacement = await replaceRows(engine, { ...load, items: readInOrder(all) });

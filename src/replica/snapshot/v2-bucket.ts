@@ -63,11 +63,12 @@ export class V2BucketReader {
     return this.#items.length > 0;
   }
 
-  /** Collects the items of the v2 bucket, and yields those of all other buckets. */
-  async *filter(all: AsyncIterable<BucketItems>): AsyncGenerator<BucketItems> {
+  /** Collects the items of the v2 bucket, and passes on those of all buckets. */
+  async *collect(all: AsyncIterable<BucketItems>): AsyncGenerator<BucketItems> {
     for await (const part of all) {
-      if (part.name !== V2_BUCKET) yield part;
-      else for (const { value } of part.items) this.#items.push(Buffer.from(value));
+      if (part.name === V2_BUCKET)
+        for (const { value } of part.items) this.#items.push(Buffer.from(value));
+      yield part;
     }
   }
 

@@ -57,6 +57,7 @@ export async function salvage(options: SalvageOptions): Promise<Report> {
   });
   const { totalKey } = await snapshotStatus(draft, false, () => options.signal.throwIfAborted());
   assert(totalKey === report.keys, 'the snapshot holds the keys that were salvaged');
+  options.signal.throwIfAborted();
   await systemDisk.rename(draft, output);
   await syncOutputDir(scratchIn);
   return report;

@@ -21,7 +21,7 @@ import {
   readKeyFile,
   textOrBase64,
 } from '../../../config/key-file.ts';
-import { checkRecordKeyAt, isTombstoneAt } from '../../../mvcc/record.ts';
+import { checkRecordKeys, isTombstoneAt } from '../../../mvcc/record.ts';
 import { yieldToLoop } from '../../../platform/clock.ts';
 import { systemDisk } from '../../../platform/disk.ts';
 import { rowsIn } from '../../../replica/snapshot/snapshot-file.ts';
@@ -70,8 +70,8 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
   const leases = new Map<bigint, PairLease>();
   try {
     const records = (rows: PackedRows): void => {
+      checkRecordKeys(rows);
       for (let at = 0; at < rows.length; at++) {
-        checkRecordKeyAt(rows, at);
         const { key, value, lease } = decodeKeyValue(rows.valueAt(at));
         if (isTombstoneAt(rows, at)) present.delete(key);
         // The value is copied, because the reader reuses its memory.
