@@ -1,6 +1,5 @@
 /** A watch as an async iterator of events: in revision order, each once, across reconnects. */
 
-import { crc32c } from '../../base/crc32c.ts';
 import { bytesFromKey, type Key } from '../../base/types.ts';
 import { checkCalls, NO_ARGUMENTS } from '../arguments.ts';
 import { ClientError, CompactedError, RevisionRollbackError } from '../errors.ts';
@@ -94,7 +93,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
         const value = eventOf(event);
         if (++this.#index === this.#events.length) {
           this.#events = NO_EVENTS;
-          const checksum = value.type === 'put' ? crc32c(value.bytes) : null;
+          const checksum = value.type === 'put' ? checksumOf(value.bytes) : null;
           this.#last = { key: value.key, revision: value.modRevision, checksum };
         }
         return { done: false, value };
@@ -177,7 +176,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
         const isSame =
           found === undefined
             ? last.checksum === null
-            : found.modRevision === last.revision && crc32c(found.bytes) === last.checksum;
+            : found.modRevision === last.revision && checksumOf(found.bytes) === last.checksum;
         if (!isSame || last.revision === seen) return !isSame;
       }
     }
@@ -204,3 +203,8 @@ checkCalls('watcher.', Watcher.prototype, {
   return: null,
   close: null,
 });
+
+/** Loads zlib on first use, because an import would slow the start of every `etcdctl` command. */
+function checksumOf(value: Uint8Array): number {
+  return process.getBuiltinModule('node:zlib').crc32(value);
+}
