@@ -96,7 +96,8 @@ it('a takeover reports its progress, so that systemd does not time out a long co
   let reports = 0;
   const startup = { progressed: () => void reports++, waiting() {}, blocked() {} };
   await takeOver(systemDisk, config, silentLog(), startup);
-  expect(reports).toBeGreaterThan(KEYS);
+  // It reports at the start of the keys, and then for each batch of at most 512.
+  expect(reports).toBeGreaterThan(Math.ceil(KEYS / 512));
 });
 
 describe.each([
