@@ -201,6 +201,7 @@ describe('options', () => {
     ],
     [{ listenClientUrl: [] }, /^unknown option listenClientUrl: did you mean listenClientUrls\?$/],
     [{ configFile: 'etcd.yaml' }, /^unknown option configFile/],
+    [{ extOldPatroni: true }, /^unknown option extOldPatroni: did you mean behaveAs: 'etcd-node'/],
     [
       { listenClientUrls: 'http://127.0.0.1:0' },
       /^option listenClientUrls must be an array, not a/,
