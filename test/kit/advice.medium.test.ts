@@ -24,7 +24,7 @@ describe('a service that starts while etcd is down', () => {
     await etcd.stop();
     await expect(gatewayPut(etcd, 'a')).rejects.toThrow();
     const verdict = await verdictOf(etcd);
-    expect(verdict).toMatch(/starts meanwhile, connect it through a link.*optional\(\)/);
+    expect(verdict).toMatch(/while etcd is down, connect it through a link.*optional\(\)/);
     expect(verdict).not.toContain('clientUrls');
   });
 
@@ -58,7 +58,7 @@ describe('a fault without a hit', () => {
     const etcd = await startEtcd();
     etcd.fail();
     const verdict = await verdictOf(etcd);
-    expect(verdict).toMatch(/never hit.*Give your service its clientUrls/);
+    expect(verdict).toMatch(/never hit.*Give your service this etcd's clientUrls/);
     expect(verdict).not.toContain('optional');
   });
 });

@@ -168,7 +168,7 @@ describe('fail()', () => {
     const faults = [a.fail(), b.fail(), etcd.fail()];
     a.heal();
     expect(faults.map(({ isActive }) => isActive)).toEqual([false, true, true]);
-    await expect(etcd.link({ name: a.name })).rejects.toThrow('no open link has');
+    await expect(etcd.link({ name: a.name })).rejects.toThrow('already in use');
   });
 });
 

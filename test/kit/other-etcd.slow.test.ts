@@ -93,7 +93,7 @@ for (const { label, find, tags } of SERVERS) {
       await using cluster = await three({ auth: true, seed: { a: '1' }, unhitFaults: 'ignore' });
       cluster.isolate('m1');
       const outcome = await cluster.member('m1').dump().catch(String);
-      const refusal = expect.stringContaining('the quorum that a login takes');
+      const refusal = expect.stringContaining('while it has no quorum');
       expect(outcome).toEqual(cluster.program === null ? { a: '1' } : refusal);
     });
 
@@ -276,7 +276,7 @@ for (const { label, find, tags } of SERVERS) {
       await using cluster = await startCluster(2, { program: await find(), unhitFaults: 'ignore' });
       const { name, clientUrls, client, memberId } = await cluster.addMember({ isLearner: true });
       await expect(cluster.moveLeader(name)).rejects.toThrow('m3 is a learner');
-      await expect(cluster.promoteMember('m1')).rejects.toThrow('it is no learner');
+      await expect(cluster.promoteMember('m1')).rejects.toThrow('m1: not a learner');
       const isolation = cluster.isolate(name);
       await expect(cluster.promoteMember(name)).rejects.toThrow('cannot reach the leader');
       isolation.clear();

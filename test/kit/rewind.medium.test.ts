@@ -141,7 +141,7 @@ it.each([false, true])(
     intrusions = 100;
     await etcd.client.delete('a');
     await expect(etcd.rewind(checkpoint, { revisionPerKey })).rejects.toThrow(
-      'overtaken by other writes',
+      'conflicted with other writes',
     );
   },
 );

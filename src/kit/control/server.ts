@@ -52,7 +52,7 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
   // Idle connections never time out, because a request that raced with the timeout would fail, and
   // could not safely be retried.
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
-    const late = new ControlError(504, `no result after ${RESPONSE_SECONDS_MAX} s`);
+    const late = new ControlError(504, `the operation still runs after ${RESPONSE_SECONDS_MAX} s`);
     const stop = after(systemClock, RESPONSE_SECONDS_MAX * 1000, () =>
       respond(response, refusalOf(late)),
     );

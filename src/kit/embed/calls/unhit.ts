@@ -16,17 +16,17 @@ const FAILED_CALLS_MAX = 10_000;
 
 const MISSED = 'was never hit, so it tested nothing.';
 const NO_CLIENT = 'tested nothing, because no client ever called this etcd.';
-const CONNECT = 'Give your service its clientUrls, and wait for its first call.';
+const CONNECT = "Give your service this etcd's clientUrls, and wait for its first call.";
 const STARTS_IN_OUTAGE =
-  'A member that is down refuses connections unseen. To test a service that starts meanwhile, ' +
-  'connect it through a link, or wait for its first call after a restart. If the test needs no ' +
-  "client, call optional() on the operation's result.";
+  'The kit cannot see a connection that a stopped member refuses. To test a service that starts ' +
+  'while etcd is down, connect it through a link, or wait for its first call after a restart. ' +
+  "If the test needs no client, call optional() on the operation's result.";
 const NEEDS_NO_CALL =
-  'If your service should do without etcd here, as when it serves from a cache, call the ' +
+  'If your service need not call etcd here, for example because it serves from a cache, call the ' +
   "fault's optional(). Otherwise aim the fault at the service's calls, and wait for them.";
 const HIDDEN =
-  "tested nothing, because the kit's client hid it by a retry. Aim it at your service with a link, " +
-  'give it a code that is not retried, or mark it as optional.';
+  "tested nothing, because the kit's client hid it by a retry. Inject the fault on your " +
+  "service's link, give it an error code that is not retried, or call its optional().";
 
 interface Injection extends Lifetime {
   readonly fault: InjectedFault<unknown>;

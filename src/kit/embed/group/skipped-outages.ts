@@ -25,9 +25,9 @@ type Watched = Pick<Surroundings, 'calls' | 'hosts' | 'network' | 'plan' | 'vote
 /** How often per election timeout of real time a cluster is checked for a leader. */
 const IDLE_CHECKS = 4;
 const ADVICE =
-  'A client that runs in real time may have missed this outage, so a service that cannot survive ' +
-  'it may pass. Test faults in real time, and give the service a short TTL there. ' +
-  "If the client is only the test's probe, set the option skippedOutages to 'ignore'.";
+  'A client that runs in real time may have missed this outage, so the test could pass even if ' +
+  'your service cannot survive it. Test faults in real time, and give the service a short TTL. ' +
+  "If the client only checks the test's results, set the option skippedOutages to 'ignore'.";
 
 export class SkippedOutages {
   readonly #group: Watched;

@@ -56,8 +56,8 @@ export async function awaitExpiry(
     await (advance?.(Math.max(soonestMs, 500)) ?? keepingAlive(pause(memberClock, POLL_MS)));
     if (link.isCutOff) continue;
     const text =
-      `expireLeases(): ${link.name} was healed before its leases had expired. That takes their ` +
-      'TTL, so if the test has timed out, shorten the TTL or raise its timeout';
+      `expireLeases(): ${link.name} was healed before its leases had expired. A lease needs ` +
+      'its whole TTL to expire. If the test has timed out, shorten the TTL or raise the timeout';
     group.warn('ETCD_NODE_UNFINISHED_EXPIRY', text);
     throw new ValueError(text);
   }

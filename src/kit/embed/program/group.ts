@@ -71,7 +71,7 @@ export class ProgramGroup extends Group<ProgramHost> {
     const { tls, ...given } = { ...this.connectOptions, ...(auth ? rootLogin(auth) : {}) };
     const login = Object.entries(given).filter(([name]) => LOGIN_OPTIONS.includes(name));
     if ('username' in given && this.isCluster && !hasQuorum(this, host)) {
-      throw this.refusal(`reading ${host.name} without the quorum that a login takes`);
+      throw this.refusal(`with authentication, reading ${host.name} while it has no quorum`);
     }
     // The certificate need not be valid for the loopback address, where the member is known to be.
     const options = {

@@ -190,7 +190,7 @@ export class Checkpoints implements Rewindable {
       }
     }
     throw new Error(
-      `rewind() was overtaken by other writes ${ATTEMPTS_MAX} times: ` +
+      `rewind() conflicted with other writes ${ATTEMPTS_MAX} times: ` +
         'stop the clients of members that were started separately, or exclude their keys',
     );
   }
