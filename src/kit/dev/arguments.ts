@@ -165,12 +165,13 @@ export const KIT_FLAGS: Syntax<KitFlags>['ownFlags'] = {
   seed: anyText('initial keys, from a .json, .yaml or .db file'),
   'behave-as': oneOf(
     BEHAVIORS,
-    "3.7 (default) for the errors and waits of etcd 3.7, or etcd-node for this server's own",
+    '3.7 (default) gives clients the errors and delays of etcd 3.7; etcd-node avoids some of them',
   ),
   'order-seed': wholeNumber(
     0,
     ORDER_SEED_MAX,
-    'with 3.7, the seed for the order of concurrent calls (default ETCD_NODE_ORDER_SEED, or random)',
+    'with --behave-as 3.7, the seed that decides the order of concurrent calls ' +
+      '(default ETCD_NODE_ORDER_SEED, or random)',
   ),
 };
 

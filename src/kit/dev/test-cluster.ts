@@ -93,12 +93,16 @@ export function syntaxOf(use: string, long: string): Syntax<ClusterFlags> {
         'serve the control API, with these flags as the defaults of its stores; ' +
           'sets ETCD_CONTROL_URL, ETCD_CONTROL_TOKEN and ETCD_CONTROL_CLUSTER',
       ),
-      time: oneOf(['real', 'manual'], 'real, or manual to pass only through the control API'),
-      downtime: anyText('how long a restart keeps a member away (default as long as etcd takes)'),
-      'unhit-faults': oneOf(VERDICTS, 'fail (default) if a fault has tested nothing, or ignore'),
+      time: oneOf(
+        ['real', 'manual'],
+        'real (default), or manual to stop the clock until the control API advances it',
+      ),
+      downtime: anyText('how long a member is down in a restart (default as long as etcd takes)'),
+      'unhit-faults': oneOf(VERDICTS, 'what to do if a fault is never hit: fail (default), ignore'),
       'skipped-outages': oneOf(
         VERDICTS,
-        'fail (default) if an outage passes in manual time beside a client, or ignore',
+        'what to do if an outage passes in manual time while a client runs in real time: ' +
+          'fail (default), ignore',
       ),
       'control-port': wholeNumber(
         0,
@@ -197,7 +201,7 @@ function withControlPort(own: Partial<ClusterFlags>): Partial<ClusterFlags> {
   const { 'control-port': port = first } = own;
   if (port < first || port > last) return own;
   if (port !== first)
-    throw usageError('--control-port must be the first of --ports, or none of them');
+    throw usageError('--control-port must be the first port of --ports, or outside that range');
   if (first === last) throw usageError('--ports needs at least two ports with --control');
   return { ...own, 'control-port': port, ports: `${first + 1}-${last}` };
 }

@@ -23,8 +23,8 @@ const NAMES = [
 /** Parses `--env NAME=VALUE`. Placeholders such as `{url}` are filled in once the cluster runs. */
 export const ENV: OwnFlag<Readonly<Record<string, string>>> = {
   usage:
-    'set NAME=VALUE, with {url}, {host} and {port} for those of the first member, and ' +
-    '{ETCD_ENDPOINTS} etc. for the variables named here; may be repeated',
+    "set a variable, as NAME=VALUE; VALUE may contain the first member's {url}, {host} and " +
+    '{port}, or a variable that this command sets, such as {ETCD_ENDPOINTS}; may be repeated',
   parse(text, flag, earlier) {
     const [, name, value = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
     if (name !== undefined) return { ...earlier, [name]: value };
@@ -34,7 +34,9 @@ export const ENV: OwnFlag<Readonly<Record<string, string>>> = {
 
 /** Parses `--omit-env PATTERNS` into the names of the variables that match. */
 export const OMIT_ENV: OwnFlag<readonly string[]> = {
-  usage: "leave out these of the variables named here, even if inherited, such as 'ETCDCTL_*'",
+  usage:
+    "leave out some of the variables that this command sets, such as 'ETCDCTL_*', " +
+    'even if they are inherited',
   parse(text, flag, earlier = []) {
     const names = text.split(',').flatMap((pattern) => {
       const form = /^[\w*]+$/.test(pattern) ? RegExp(`^${pattern.replace(/\*+/g, '.*')}$`) : null;

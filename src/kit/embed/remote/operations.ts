@@ -135,7 +135,7 @@ const reads = {
   },
 } as const;
 const put = {
-  summary: 'Write a key, past all faults of calls and links',
+  summary: 'Write a key, bypassing the faults of calls and links',
   params: { key: about(DATA, 'the key'), value: about(DATA, 'its value') },
   returns: ['revision', COUNT],
 } as const;
@@ -145,7 +145,7 @@ const serverLog = {
 } as const;
 const testBounds = {
   beginCleanup: {
-    summary: "Heal at the end of a test's body, so that its cleanup meets no fault and hits none",
+    summary: "Clear all faults at the end of a test's body, so that its cleanup cannot hit them",
   },
   beginTest: { summary: 'Note that a test begins on a store or cluster that tests share' },
   endTest: { summary: 'Note that the test has ended, so that the leases it left cause no warning' },

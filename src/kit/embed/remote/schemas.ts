@@ -113,11 +113,11 @@ export const OPTIONS = fields({
   seed: about(KEYS, 'the initial keys'),
   behaveAs: about(
     { type: 'string', enum: BEHAVIORS },
-    "with 3.7, clients meet etcd's errors and election timing; default 3.7",
+    'with 3.7, clients get the errors and election timing of etcd 3.7; default 3.7',
   ),
   orderSeed: about(
     { ...COUNT, maximum: ORDER_SEED_MAX },
-    'the seed for the orders that etcd does not promise; default random',
+    'the seed that decides the order of concurrent calls and watch responses; default random',
   ),
   program: about(
     { type: 'string', enum: [''] },
@@ -130,7 +130,8 @@ export const OPTIONS = fields({
   ),
   skippedOutages: about(
     { type: 'string', enum: VERDICTS },
-    'whether they fail if an outage has passed in manual time beside a client; default fail',
+    'whether closing and reset fail if an outage has passed in manual time while a client ran in ' +
+      'real time; default fail',
   ),
   time: about(
     { type: 'string', enum: ['real', 'manual'] },
