@@ -101,7 +101,8 @@ SQL:     PGSERVICEFILE=${folder}/pg_service.conf psql service=lab
 
 Commands, here or after "${programName()} lab patroni" in another terminal:
 ${verbs.join('')}
-A node is pg1, pg2 and so on, or leader, replica or sync. "for 10s" after a fault limits its time.
+A node is pg1, pg2 and so on, or leader, replica or sync.
+To end a fault after a set time, add that time to the command: "cut leader for 10s".
 
 `;
 }

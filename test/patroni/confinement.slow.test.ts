@@ -166,7 +166,7 @@ describe.runIf(isInstalled && process.getuid?.() === 0)(
     it.for([
       [
         [],
-        /^No sandbox: .*privileged container.*\n.*pg_hba.*replaced and only read.*starting a lab/s,
+        /^No sandbox: .*privileged container.*\n.*pg_hba.*but uses its own.*starting a lab/s,
         NO_NAMESPACE,
       ],
       [

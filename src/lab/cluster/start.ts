@@ -112,6 +112,7 @@ function warnOfLogs(lab: Lab, print: Print): void {
   for (const node of lab.nodes) {
     const { level = 'INFO', format = 'levelname' } = configOf(lab, node).log ?? {};
     if (/^(INFO|DEBUG)$/i.test(level) && JSON.stringify(format).includes('levelname')) continue;
-    print(`The timeline lacks messages of ${node}: it needs log.level INFO and the level's name\n`);
+    const cure = 'set log.level to INFO, and include levelname in log.format';
+    print(`The timeline lacks messages of ${node}: ${cure}\n`);
   }
 }

@@ -261,7 +261,7 @@ export function readConfig(path: string): Settings {
 export function findOddSpace(text: string): string | undefined {
   for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     const cause = oddSpaceIn(line.replace(/"[^"]*"|'[^']*'|(^|[ \t])#.*/g, ''));
-    if (cause !== null) return `line ${i + 1} has a ${cause}, or quotes if it is part of a value`;
+    if (cause !== null) return `line ${i + 1} has a ${cause}, or put the value in quotes`;
   }
   return undefined;
 }

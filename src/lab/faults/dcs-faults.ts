@@ -133,7 +133,7 @@ export function cutMember({ lab, print }: Context, member: string, node?: string
   if (lab.members.length === 1) throw labError(`${member} has no peers`);
   if (!lab.processes.has(member)) throw labError(`${member} is not running`);
   if (!lab.links.isProxied(member)) {
-    throw labError('this fault needs peer URLs as the lab writes them without --tls');
+    throw labError('this fault needs the default peer URLs: use a new lab without --tls');
   }
   const endpoint = endpointOf(lab, member);
   const nodes = node === undefined ? [] : [node];

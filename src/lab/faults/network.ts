@@ -20,7 +20,7 @@ function onNetwork(lab: Lab, rule: Rule, inject: (link: DcsLink) => Fault, heldM
   const isHit = (from: string, to: string) => rule.matches({ from, to, isReplication: false });
   for (const member of lab.members) {
     if (lab.links.isProxied(member) || !lab.members.some((from) => isHit(from, member))) continue;
-    throw labError('this fault needs peer URLs as the lab writes them without --tls');
+    throw labError('this fault needs the default peer URLs: use a new lab without --tls');
   }
   const nodes = lab.nodes.filter((node) => lab.members.some((member) => isHit(node, member)));
   const injectIfHit = (link: DcsLink, node: string): Fault | null =>

@@ -101,7 +101,7 @@ export function serve(lab: Lab, perform: Perform, socket: Socket): void {
 
 export async function ask(verb: string, call: Call): Promise<void> {
   const folder = folderOf(call);
-  const noLab = labError(`no lab is running in ${folder}`);
+  const noLab = labError(`no lab is running in ${folder}: start one, or give another --dir`);
   if (!existsSync(join(folder, SOCKET))) throw noLab;
   // A socket's path is limited to about 100 bytes.
   process.chdir(folder);

@@ -183,7 +183,7 @@ function* misspeltValuesIn(settings: Settings): Generator<Caveat> {
   for (const path of paths.filter((one) => !isPlaceholder(valueAt(settings, one)))) {
     yield warning(
       'ignored-setting',
-      `Patroni does not know the value of ${path}, and takes it for off.`,
+      `Patroni does not recognize the value of ${path}, and treats it as off.`,
       path,
     );
   }

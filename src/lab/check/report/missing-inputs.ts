@@ -65,7 +65,8 @@ export function describeMissing(
     counted.length > 0 && `These findings rule out exit code 0: ${idsOf(counted).join(', ')}.`,
     others.length > 0 &&
       `These matter only to the scenarios that --only leaves out: ${idsOf(others).join(', ')}.`,
-    'To settle them, replace any words in capitals, verify what you accept, and run:',
+    'To resolve them, run the command below. First replace any words in capitals with your own ' +
+      'values, and verify that any finding in --accept is harmless.',
     `  ${commandFor(call, flags, [...counted, ...others])}`,
     counted.length > 0 &&
       call.isSet('run') &&

@@ -323,7 +323,7 @@ function withinBudget(observation: Observation): Conditional {
       observed: `the leader key can last ${seconds(ttlMs)}, which exceeds ${budget}`,
     };
   }
-  const lucky = `the fault strikes at a good moment: at another, the downtime is up to loop_wait longer and exceeds ${budget}`;
+  const lucky = `the fault happens at a favorable point in Patroni's loop: at another point, the downtime is up to loop_wait longer and exceeds ${budget}`;
   const caveats = ms > 0 && ms + loopMs > budgetMs ? [onlyIf('timing', {}, lucky)] : [];
   return { status: 'passed', observed: `${downtime} is within ${budget}`, caveats };
 }
