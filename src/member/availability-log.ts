@@ -16,7 +16,7 @@ import type { ReplicaDiagnostics, ReplicaPeers } from '../replica/roles.ts';
 const INTERVAL_ELECTIONS = 5;
 
 const NO_LEADER_ADVICE =
-  'if peers report another cluster ID, follow the advice that is logged with that. Otherwise ' +
+  'if peers report another cluster ID, follow the advice in that log line. Otherwise ' +
   'start or reconnect the members that are down. Only if half of the voters or more are gone for ' +
   'good or have lost their WAL, recover from lost quorum: stop all members, start the one with the ' +
   'latest data with --force-new-cluster, and add the others again with empty data directories';

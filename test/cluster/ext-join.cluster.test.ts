@@ -265,7 +265,7 @@ describe('a member with --ext-join', () => {
       await member.stop();
       await member.wipe();
       launch(cluster, member);
-      await expectRefusal(member, 'names only this member, and never founds a cluster');
+      await expectRefusal(member, 'names only this member, so there is no cluster to join');
       launch(cluster, member, flags.slice(0, 1));
       await logs(member, NO_QUORUM);
       await member.stop();

@@ -61,7 +61,7 @@ async function expectValues(client: EtcdClient, expected: Record<string, string 
 
 it.each([
   ['a large value', 'large', /replaced damaged values/],
-  ['a small one, in a range that it has compacted', 'small', /1 rows from peers.*can be deleted/],
+  ['a small one, in a range that it has compacted', 'small', /1 records from peers.*be deleted/],
   ['a value that is only in its own WAL', 'late', /hash of the whole backend.*can be deleted/],
 ] as const)(
   'a leader repairs damage once a follower returns (damaged: %s)',

@@ -310,7 +310,7 @@ export class Machine {
             monitor?.warned?.(this, `${message}: ${fields?.['advice'] ?? ''}`);
             if (message.startsWith('rebuilt'))
               trace.count(`backends rebuilt from ${fields?.['source']}`);
-            if (/[1-9]\d* rows from peers/.test(`${fields?.['evidence']}`))
+            if (/[1-9]\d* records from peers/.test(`${fields?.['evidence']}`))
               trace.count('records from peers');
             if (message === 'replaced damaged values') trace.count('values from peers');
           },

@@ -235,7 +235,7 @@ describe('a new member', () => {
     world.probe = () => 'nobody';
     await expect(world.start()).rejects.toBe(errors.stopped);
     await world.expectUnchanged();
-    expect(world.reasons).toContain('its peer URL does not lead to it');
+    expect(world.reasons).toContain('the advertised peer URL does not lead to this member');
     world.probe = () => 'unknown';
     await world.start();
     await world.expectJoined();

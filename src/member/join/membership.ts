@@ -109,11 +109,11 @@ const UNREACHED_PAUSE_MS = 20_000;
 const NOBODY = 0n as MemberId;
 
 const NO_QUORUM_ADVICE =
-  'this member changes nothing without a quorum of the others. Start the members that are down. ' +
-  'To found a cluster, stop and empty all members, and start them with --ext-join-may-found. ' +
-  'If half of the ' +
-  'voters are lost, as one of two is, start a survivor with --force-new-cluster; if all are, ' +
-  'restore a backup. An endpoint that sends no server preface is a peer URL, or is itself joining';
+  'this member can join only if the others have a quorum. Start the members that are down. ' +
+  'If half of the voters or more are lost, such as one of two, start a survivor with ' +
+  '--force-new-cluster. If all are lost, restore a backup. To create a new, empty cluster, stop ' +
+  'all members, empty their data directories, and start them with --ext-join-may-found. ' +
+  'An error about the server preface means that the endpoint is a peer URL, or is itself joining';
 
 /**
  * Makes the membership changes by which this member joins its cluster or replaces its old ID. The
@@ -340,8 +340,9 @@ export class MembershipChanges {
     const urls = await endpoints.others();
     if (urls.length === 0) {
       throw refusal(
-        '--ext-join names only this member, and never founds a cluster. Name the other members ' +
-          'or, if there are none, set --ext-join-may-found and use the host of the peer URL',
+        '--ext-join names only this member, so there is no cluster to join. Name the other ' +
+          'members. If there are none, set --ext-join-may-found, and use the same host in ' +
+          "--ext-join as in this member's peer URL",
       );
     }
     const ended = new AbortController();
@@ -353,7 +354,7 @@ export class MembershipChanges {
     const ask = async (endpoint: Endpoint) =>
       checked(endpoint.url, await endpoints.list(endpoint, either));
     const requests = urls.map((url) => endpoints.any(url, ask));
-    const more = otherwise?.(urls, either).then((list) => checked("this member's seat", list));
+    const more = otherwise?.(urls, either).then((list) => checked('another member', list));
     try {
       const first = await Promise.any([...requests, ...(more === undefined ? [] : [more])]);
       if (expected !== null) return first.list;
@@ -439,7 +440,9 @@ export class MembershipChanges {
       'peer-urls': this.#peerUrls,
       advice: 'check --initial-advertise-peer-urls and --listen-peer-urls',
     };
-    if (!found.includes('unknown')) throw new NotYet('its peer URL does not lead to it', fields);
+    if (!found.includes('unknown')) {
+      throw new NotYet('the advertised peer URL does not lead to this member', fields);
+    }
     // The result is inconclusive, as after a timeout, so only warn. Behind NAT, a host may be
     // unable to connect to its own public address even though other hosts can.
     this.#deps.log.warn('this member cannot reach its own peer URL; joining anyway', fields);

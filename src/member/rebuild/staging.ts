@@ -64,16 +64,15 @@ export class Staging {
   }
 
   async buildMerged(merge: Merge): Promise<Proof | null> {
-    const proof = await this.build('the intact rows of the backend', async () => {
+    const proof = await this.build('the intact records of the backend', async () => {
       await using engine = closing(await this.options.backends.open(this.path));
       const loaded = await engine.beginReplacement(merge.rows(this.path));
       await loaded.commit(() => {});
-      return [
-        `the digests and checksums of the damaged backend (${merge.fetchedCount} rows from peers)`,
-      ];
+      const fetched = `${merge.fetchedCount} records from peers`;
+      return [`the digests and checksums of the damaged backend (${fetched})`];
     });
     if (proof === null || merge.unchecked === 0) return proof;
-    const gap = `nothing for the values of ${merge.unchecked} rows that an earlier release wrote`;
+    const gap = `nothing for the values of ${merge.unchecked} records from an earlier release`;
     return { evidence: [...proof.evidence, gap], isVerified: false };
   }
 
