@@ -276,7 +276,7 @@ for (const { label, find, tags } of SERVERS) {
       await using cluster = await startCluster(2, { program: await find(), unhitFaults: 'ignore' });
       const { name, clientUrls, client, memberId } = await cluster.addMember({ isLearner: true });
       await expect(cluster.moveLeader(name)).rejects.toThrow('m3 is a learner');
-      await expect(cluster.promoteMember('m1')).rejects.toThrow('m1: not a learner');
+      await expect(cluster.promoteMember('m1')).rejects.toThrow('it is not a learner');
       const isolation = cluster.isolate(name);
       await expect(cluster.promoteMember(name)).rejects.toThrow('cannot reach the leader');
       isolation.clear();

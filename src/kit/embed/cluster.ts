@@ -410,7 +410,9 @@ export class ClusterHandle extends StoreHandle implements EtcdCluster {
     return group.exclusively(async () => {
       const host = this.#host(name);
       const leader = await this.#leaderReaching(host);
-      if (!host.raft?.isLearner) throw new ValueError(`cannot promote ${name}: not a learner`);
+      if (!host.raft?.isLearner) {
+        throw new ValueError(`cannot promote ${name}: it is not a learner`);
+      }
       const id = must(host.memberId, 'the member has started');
       await group.changeMembers(leader, ({ rpc }) => rpc.memberPromote({ id }));
       if (await group.poll(() => host.raft?.isLearner === false)) return;
