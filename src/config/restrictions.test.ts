@@ -138,7 +138,7 @@ describe('beside a configuration file', () => {
     ['cors', 'http://a:1'],
   ])('--%s and its variable are refused', (name, value) => {
     const variable = `ETCD_${name.toUpperCase().replaceAll('-', '_')}`;
-    const why = 'is ignored beside a configuration file';
+    const why = 'is ignored with a configuration file';
     expect(errorOf({ file: OPEN, flags: `--${name}=${value}` })).toContain(`--${name} ${why}`);
     expect(errorOf({ file: OPEN, env: { [variable]: value } })).toContain(`${variable} ${why}`);
   });

@@ -206,7 +206,7 @@ describe('with a setting that a configuration file does not read', () => {
     await member.start();
     await member.stop();
     member.spawn(configOf(member, ''));
-    await expectRefusal(member, '--data-dir is ignored beside a configuration file');
+    await expectRefusal(member, '--data-dir is ignored with a configuration file');
     await member.start(configOf(member, `data-dir: ${member.dataDir}`));
   });
 

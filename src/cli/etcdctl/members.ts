@@ -199,7 +199,7 @@ function resolve(members: readonly Member[], word: string, role: 'voter' | 'lear
   const cause = role === 'voter' ? 'have been replaced already' : 'not have started yet';
   throw new CommandError(
     Exit.ERROR,
-    `no member is named ${goQuote(word)}; it may ${cause}, so see member list`,
+    `no member is named ${goQuote(word)}; it may ${cause}. Run "etcdctl member list" to check`,
   );
 }
 

@@ -96,6 +96,6 @@ function checkAuthorities(path: string): void {
   if (certificatesIn(blocks).length === 0) throw new Error(`${path} has no CA: ${whyUnread(file)}`);
   if (damaged.includes('CERTIFICATE')) {
     const cure = 'To retire a CA, put # before its BEGIN line';
-    throw new Error(`${path} has a CA that does not count: ${whyUnread(file)}. ${cure}`);
+    throw new Error(`${path} has a CA that cannot be read: ${whyUnread(file)}. ${cure}`);
   }
 }

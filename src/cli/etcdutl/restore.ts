@@ -113,7 +113,7 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
   if (database === null) {
     if (options.sourceWalDir !== '') {
       throw new Error(
-        `--source-wal-dir needs the data directory of etcd-node, but ${path} is none`,
+        `--source-wal-dir needs a data directory of etcd-node, but ${path} is not one`,
       );
     }
     return withFile(path, async (file) => {
