@@ -43,7 +43,7 @@ describe.runIf(isInstalled)('a switchover with', { timeout: LAB_MS_MAX }, () => 
     ["Patroni's postgres0.yml", sample, [], 1, /is a loopback address|do not form a cluster/],
     ["Debian's template", template, [], 1, /\[unloadable]/],
     ["Debian's file", debianFile, ['--allow-commands'], 1, /it fails for pg_hba-pg_rewind/],
-    ['compose.yaml', composeFile, [], 2, /--env\)\. \[no-address]/],
+    ['compose.yaml', composeFile, [], 2, /--env\. \[no-address]/],
     ['compose.yaml and its variables', composeFile, ['--env=1,2,3'], 0, /^PASS patroni.yml/m],
   ])('%s', async ([, read, flags, code, text], { expect, onTestFinished }) => {
     const variables = Object.fromEntries([1, 2, 3].map((i) => [i, variablesOf(`pg${i}`)]));

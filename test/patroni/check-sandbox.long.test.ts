@@ -160,7 +160,9 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
   it('a row that fails --fail-conditional has a finding, which says how to accept it', async (test) => {
     const both = { 'watchdog.mode': 'required' };
     const { output } = await check(test, { both }, 'switchover', 1, '--fail-conditional');
-    expect(output).toMatch(/^Findings:\n- Only if .*\n- .* --accept watchdog$/m);
+    expect(output).toMatch(
+      /^Findings:\n- CONDITIONAL The result holds only if .*\n- .* --accept watchdog$/m,
+    );
   });
 
   it('failsafe_mode fails if neither the files nor --env give the REST API an address', async (test) => {
@@ -244,7 +246,9 @@ describe.runIf(isInstalled).concurrent('in the sandbox', { timeout: LAB_MS_MAX }
       'postgresql.pg_hba': ['host all all all md5', 'host replication all 127.0.0.1/32 md5'],
     };
     const { output } = await check(test, { b }, 'postgres-crash', 1);
-    expect(output).toMatch(/^- db-b does not admit replication from db-a: .*no pg_hba.conf entry/m);
+    expect(output).toMatch(
+      /^- FAIL db-b does not admit replication from db-a: .*no pg_hba.conf entry/m,
+    );
   });
 
   it('a command that needs an outside host makes the result inconclusive', async (test) => {

@@ -51,8 +51,8 @@ it.runIf(isInstalled)('the check recognizes every setting of the installed Patro
 
 it.each([
   [{ connect_address: '127.0.0.1:5432' }, [], 1, 'no other machine can replicate'],
-  [{ pre_promote: '/fence' }, [], 2, 'Only if pre_promote succeeds'],
-  [{ parameters: { trigger_file: '/a' } }, ['--fail-conditional'], 1, 'Only if nothing creates'],
+  [{ pre_promote: '/fence' }, [], 2, 'cannot verify that pre_promote succeeds'],
+  [{ parameters: { trigger_file: '/a' } }, ['--fail-conditional'], 1, 'only if nothing creates'],
 ])(
   'check --run=false reports the risky setting %j without running PostgreSQL (flags: %j)',
   async (postgresql, flags, code, text) => {

@@ -349,7 +349,7 @@ describe('lab patroni check', () => {
     );
     expect(before).toContain('that --only leaves out: etcd-hosts.');
     expect(before).toMatch(
-      /check \S+given.yml --sandbox=false --only=switchover --advice=false --out=\S+ --postgresql-conf=CONF_FILE --members=\w+ '--accept=a b,citus,pre_promote,archive_command'\n/,
+      /check \S+given.yml OTHER_NODE_FILES --sandbox=false --only=switchover --advice=false --out=\S+ --postgresql-conf=CONF_FILE --members=\w+ '--accept=a b,citus,pre_promote,archive_command'\n/,
     );
     expect(stdout).toMatch(/it survived 1 of 1 scenarios, 1 of them on conditions; only/);
   });
@@ -375,7 +375,9 @@ describe('lab patroni check', () => {
 
   it('names what would settle a result that it cannot tell', async () => {
     const { stdout } = await checkFile(ETCD, 'switchover');
-    expect(stdout).toMatch(/^- Only if .*give --sandbox=false\)\. \[no-sandbox\]$/m);
+    expect(stdout).toMatch(
+      /^- UNKNOWN The check cannot verify .*give --sandbox=false\. \[no-sandbox\]$/m,
+    );
     expect(stdout).toMatch(/^UNKNOWN +switchover .*^UNKNOWN .*; not tested: no-sandbox$/ms);
   });
 

@@ -187,7 +187,7 @@ it("the Patroni check's HTML report shows findings, advice and timelines, and fi
   await page.getByText('Show all 2').click();
   expect(await page.locator('#not-tested').isVisible()).toBe(true);
   await page.locator('#changed').getByText('(a)').click();
-  expect(await textsOf(':target')).toEqual([expect.stringContaining(`(a) Only if ${HOSTILE}.`)]);
+  expect(await textsOf(':target')).toEqual([expect.stringContaining(`(a) ${HOSTILE} [`)]);
   const target = await page.locator('#changed').getByText('patroni-hang').getAttribute('href');
   expect(await textsOf(`${target}:has(.chart) h2`)).toEqual(['patroni-hang with the change']);
   expect(await page.locator('.bar.split').count()).toBe(1);

@@ -11,27 +11,40 @@ import type { Caveat } from '../scenario/result.ts';
 const FAULT = { status: 'failed' } as const;
 /** No lab can verify this, or it harms no failover. The report says so, and the check exits with 0. */
 const NOTED = { status: 'conditional' } as const;
-/**
- * The lab ran something else, or lacks an input. The check exits with 2, and names the `cure`.
- * `words` are the arguments that supply the input. Without any, `--accept` settles the finding.
- */
-const untested = (cure: string, ...words: string[]) =>
-  ({ status: 'unknown', cure, words }) as const;
+/** The lab ran something else, or lacks an input. The check exits with 2, and names a cure. */
+const UNTESTED = { status: 'unknown' } as const;
 
-const POSTGRES = '--postgres-bin=YOUR_BIN_DIR';
-const NEEDS_SANDBOX = untested('run the check in the sandbox');
-const NEEDS_NODES = untested(
-  'give a file for each node, and --hosts for host names',
-  'OTHER_NODE_FILES',
+/** What the user can do about an untested finding. Without words or an edit, `--accept` settles it. */
+export interface Cure {
+  readonly cure: string;
+  /** The arguments that supply the missing input. */
+  readonly words: readonly string[];
+  /** Whether the user has to edit the files. */
+  readonly needsEdit?: boolean;
+}
+
+export const untested = (cure: string, ...words: string[]) => ({ ...UNTESTED, cure, words });
+export const byEditing = (cure: string) => ({ ...untested(cure), needsEdit: true });
+
+const POSTGRES = '--postgres-bin=PATH_TO_POSTGRES_BIN_DIR';
+const ETCD = '--etcd=PATH_TO_ETCD_PROGRAM';
+export const NEEDS_SANDBOX = untested('Run the check in the sandbox.');
+export const NEEDS_NODES = untested('Give a file for each node.', 'OTHER_NODE_FILES');
+export const NEEDS_HOSTS = untested(
+  'Give the addresses of your host names with --hosts.',
   '--hosts=HOSTS_FILE',
 );
-const NEEDS_ENV = untested('give the variables with --env', '--env=ENV_FILES');
+export const NEEDS_ENV = untested("Give the nodes' variables with --env.", '--env=ENV_FILES');
 const NEEDS_LIVE = untested(
-  'add the output of "patronictl show-config" as a file',
+  'Add the output of "patronictl show-config" as a file.',
   'SHOW_CONFIG_FILE',
 );
-const NEEDS_CONF = untested('give that file with --postgresql-conf', '--postgresql-conf=CONF_FILE');
-const BY_HAND = untested('the lab cannot run that, so verify it yourself and use --accept');
+const NEEDS_CONF = untested(
+  'Give your postgresql.conf with --postgresql-conf.',
+  '--postgresql-conf=CONF_FILE',
+);
+const BY_HAND = untested('Verify this yourself, and then use --accept.');
+const SKIPS_WAL = untested('To skip this part of the check, give --wal 0.');
 
 export const CLASSES = {
   scope: FAULT,
@@ -62,18 +75,21 @@ export const CLASSES = {
   'ignored-setting': FAULT,
   unloadable: FAULT,
 
-  'no-sandbox': untested('remove the cause above, or give --sandbox=false', '--sandbox=false'),
+  'no-sandbox': untested(
+    'Remove the cause that the line "No sandbox" names, or give --sandbox=false.',
+    '--sandbox=false',
+  ),
   'rewind-options': NEEDS_SANDBOX,
   socket: NEEDS_SANDBOX,
   'pg_hba-local': NEEDS_SANDBOX,
   'password-differs': NEEDS_SANDBOX,
-  addresses: NEEDS_NODES,
+  addresses: UNTESTED,
   'pg_hba-unclear': NEEDS_NODES,
   'restapi-unclear': NEEDS_NODES,
   replicatefrom: NEEDS_NODES,
-  'pg_hba-unknown': untested('give it with --pg-hba', '--pg-hba=PG_HBA_FILE'),
+  'pg_hba-unknown': untested('Give that file with --pg-hba.', '--pg-hba=PG_HBA_FILE'),
   placeholder: untested(
-    'check the expanded file, or set the variables with --env',
+    'Check the expanded file, or set the variables with --env.',
     '--env=ENV_FILES',
   ),
   'no-address': NEEDS_ENV,
@@ -85,30 +101,41 @@ export const CLASSES = {
   config_dir: NEEDS_CONF,
   'included-file': NEEDS_CONF,
   ssl: NEEDS_CONF,
-  checksums: untested('add bootstrap.initdb, with the options of your database'),
-  command: untested('run it with --allow-commands', '--allow-commands'),
+  checksums: byEditing('Add bootstrap.initdb, with the options of your database.'),
+  command: untested('To run your commands, give --allow-commands.', '--allow-commands'),
   'backup-tool': untested(
-    'verify it yourself and use --accept: --allow-commands runs it, but the sandbox has no backup repository',
+    'Verify this yourself, and then use --accept. --allow-commands would run the command, but the sandbox has no backup repository.',
   ),
   'archive-untested': untested(
-    'let the command read more paths with --share, or verify it yourself and give --accept archive_command without --allow-commands',
+    'Let the command read more paths with --share, or verify it yourself and give --accept archive_command without --allow-commands.',
   ),
-  'commands-start': untested('give the paths of that program and its interpreter with --share'),
-  'unknown-setting': untested("look the setting up in Patroni's release notes, then use --accept"),
+  'commands-start': untested('Give the paths of that program and its interpreter with --share.'),
+  'unknown-setting': untested(
+    "Look the setting up in Patroni's release notes, and then use --accept.",
+  ),
   'confined-error': BY_HAND,
-  'etcd-hosts': untested(
-    'if etcd has more members, list them in the files, or as PATRONI_ETCD3_HOSTS in a file for --env; otherwise give a file for each node, and the number of etcd members with --members',
-    '--members=NUMBER_OF_ETCD_MEMBERS',
+  'etcd-hosts': UNTESTED,
+  'one-etcd': NEEDS_HOSTS,
+  'etcd-v2': untested(
+    'Rename that section to etcd3, because etcd 3.6 has removed this API. To keep v2, give the path of your etcd program with --etcd.',
+    ETCD,
   ),
-  'one-etcd': untested('give their addresses with --hosts', '--hosts=HOSTS_FILE'),
-  'etcd-v2': untested('give your etcd with --etcd', '--etcd=YOUR_ETCD'),
-  'etcd-version': untested('give your programs with --etcd or --patroni', '--etcd=YOUR_ETCD'),
-  'patroni-version': untested('give your Patroni with --patroni', '--patroni=YOUR_PATRONI'),
-  'postgres-version': untested('give your PostgreSQL with --postgres-bin', POSTGRES),
-  machine: untested('install them here, or give your PostgreSQL with --postgres-bin', POSTGRES),
-  timing: untested('add loop_wait to --max-downtime'),
-  'no-wal': untested('to skip this part of the check, give --wal 0'),
-  'kept-wal': untested('to skip this part of the check, give --wal 0'),
+  'etcd-version': untested('Give the paths of your programs with --etcd or --patroni.', ETCD),
+  'patroni-version': untested(
+    'Give the path of your Patroni program with --patroni.',
+    '--patroni=PATH_TO_PATRONI_PROGRAM',
+  ),
+  'postgres-version': untested(
+    'Give the directory of your PostgreSQL with --postgres-bin.',
+    POSTGRES,
+  ),
+  machine: untested(
+    'Install them here, or give the directory of your PostgreSQL with --postgres-bin.',
+    POSTGRES,
+  ),
+  timing: untested('Add loop_wait to --max-downtime.'),
+  'no-wal': SKIPS_WAL,
+  'kept-wal': SKIPS_WAL,
   'other-dcs': BY_HAND,
   citus: BY_HAND,
   program: BY_HAND,
@@ -136,8 +163,8 @@ type Fault = { [One in Rule]: (typeof CLASSES)[One] extends typeof FAULT ? One :
 /** The names of the checks that a finding affects, keyed by a failure's name or kind. */
 export type Affects = Readonly<Record<string, readonly string[]>>;
 
-/** A finding on some results. Its text is a sentence for a fault, and else a clause after "only if". */
-export interface Reading extends Caveat {
+/** A finding on some results. Its text states the problem, and then any cure, in whole sentences. */
+export interface Reading extends Caveat, Partial<Omit<Cure, 'cure'>> {
   readonly rule: Rule;
   readonly affects: Affects;
 }
@@ -146,24 +173,43 @@ export function fails(rule: Fault, affects: Affects, text: string): Reading {
   return { rule, id: rule, status: 'failed', text, affects };
 }
 
-/** `id` is for a rule that has several findings, which the user accepts one by one. */
+function curesOf(rule: Rule): readonly Cure[] {
+  const own = CLASSES[rule];
+  return 'cure' in own ? [own] : [];
+}
+
+const withCures = (sentence: string, cures: readonly Cure[]): string =>
+  [sentence, ...cures.map(({ cure }) => cure)].join(' ');
+
+/**
+ * A finding on results that hold only if `clause` is true. `id` is for a rule that has several
+ * findings, which the user accepts one by one. `cures` is for a cure that depends on the files.
+ */
 export function onlyIf(
   rule: Exclude<Rule, Fault>,
   affects: Affects,
   clause: string,
-  id: string = rule,
+  { id = rule, cures = curesOf(rule) }: { id?: string; cures?: readonly Cure[] } = {},
 ): Reading {
-  const own = CLASSES[rule];
-  const text = 'cure' in own ? `${clause} (${own.cure})` : clause;
-  return { rule, id, status: own.status, text, affects };
+  const { status } = CLASSES[rule];
+  const lead = status === 'unknown' ? 'The check cannot verify that' : 'The result holds only if';
+  const text = withCures(`${lead} ${clause}.`, cures);
+  const words = cures.flatMap((one) => one.words);
+  return { rule, id, status, text, affects, words, needsEdit: cures.some((one) => one.needsEdit) };
 }
 
-/** A finding on the whole cluster, which counts whichever failures run. Its text is a sentence. */
+/** A finding on the whole cluster, which counts whichever failures run. */
 export function warning(rule: Rule, sentence: string, id: string = rule): Caveat {
-  const own = CLASSES[rule];
-  const text = 'cure' in own ? `${sentence.replace(/\.$/, '')} (${own.cure}).` : sentence;
-  return { id, status: own.status, text };
+  return { id, status: CLASSES[rule].status, text: withCures(sentence, curesOf(rule)) };
 }
+
+/** Formats a finding with the ID for `--accept`. */
+export const withId = ({ id, text }: Caveat): string => `${text} [${id}]`;
+
+const LABELS = { failed: 'FAIL', unknown: 'UNKNOWN', conditional: 'CONDITIONAL' };
+
+/** Formats a finding for a list that has findings of several classes. */
+export const withLabel = (one: Caveat): string => `${LABELS[one.status]} ${withId(one)}`;
 
 /** What the user has decided about findings, with `--accept` and `--fail-conditional`. */
 export interface Decisions {

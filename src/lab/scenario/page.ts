@@ -32,7 +32,7 @@ export function checksOf({ checks, verdict }: Result, prefix: string): Markup {
     items.length === 0 ? '' : html`<ul class="note">${items.map((one) => html`<li>${one}`)}</ul>`;
   const rows = checks.map((check) => {
     const { text, observed, conditions = [], notes = [] } = check;
-    const remarks = list([...conditions.map((one) => `only if ${one}`), ...notes]);
+    const remarks = list([...conditions, ...notes]);
     return html`<tr><td>${badgeOf(check)}
 <td><code>${text}</code><td>${observed}${remarks}</tr>\n`;
   });

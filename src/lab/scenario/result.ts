@@ -32,7 +32,7 @@ export interface Check extends Line, Finding {
 const withNotes = ({ observed, conditions = [], notes = [] }: Omit<Check, 'line'>): string =>
   [
     observed,
-    ...conditions.map((text) => `conditional: only if ${text}`),
+    ...conditions.map((text) => `conditional: ${text}`),
     ...notes.map((text) => `note: ${text}`),
   ].join('\n        ');
 

@@ -27,6 +27,10 @@ export const ownHostsOf = ({ settings }: Pick<NodeFile, 'settings'>): string[] =
     .flatMap((path) => hostsOf(valueAt(settings, path)))
     .filter((host) => host !== '' && !isLoopback(host) && !isWildcard(host));
 
+/** Whether `host` is a name whose address the user has not given. */
+export const isUnresolved = ({ supplements }: ClusterFiles, host: string): boolean =>
+  isIP(host) === 0 && !isLoopback(host) && !supplements.hosts.has(host.toLowerCase());
+
 const allowlistOf = ({ settings }: NodeFile): unknown[] =>
   [valueAt(settings, 'restapi.allowlist') ?? []].flat();
 

@@ -153,13 +153,15 @@ it('a pass that rests on what no lab can verify is labelled CONDITIONAL, and fai
     trialOf(name, FAILOVER, { demands: { ...DEMANDS, readings, failsConditional } });
   const trial = trialWith('node-crash');
   expect([trial.status, labelOf(trial)]).toEqual(['passed', 'CONDITIONAL']);
-  expect(junitOf(trial)).toMatch(/failures="0".*name="condition" value="Patroni can open/s);
+  expect(junitOf(trial)).toMatch(
+    /failures="0".*name="condition" value="The result holds only if Patroni can open/s,
+  );
   for (const name of ['postgres-crash', 'standby-then-primary']) {
     expect(labelOf(trialWith(name)), `a promotion in ${name}`).toBe('CONDITIONAL');
   }
   expect(labelOf(trialWith('dcs-outage', true))).toBe('PASS');
   expect(junitOf(trialWith('node-crash', true))).toMatch(
-    /<failure message="Only if Patroni can open/,
+    /<failure message="The result holds only if Patroni can open/,
   );
 });
 

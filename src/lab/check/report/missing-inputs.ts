@@ -4,9 +4,9 @@ import { programName } from '../../../base/program-name.ts';
 import type { Call, Flag } from '../../../cli/commands/command.ts';
 import { listIn } from '../../config/options.ts';
 import type { Caveat } from '../../scenario/result.ts';
-import { CLASSES, type Rule } from '../classes.ts';
+import type { Reading } from '../classes.ts';
 
-type Finding = Caveat & { readonly rule?: Rule };
+type Finding = Caveat & Partial<Reading>;
 
 const quoted = (word: string): string =>
   /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
@@ -15,21 +15,19 @@ const idsOf = (findings: readonly Finding[]): string[] => [
   ...new Set(findings.map(({ id }) => id)),
 ];
 
-/** The arguments that supply what a finding lacks. It has none if only `--accept` settles it. */
-function wordsFor({ rule }: Finding): readonly string[] {
-  const own = rule && CLASSES[rule];
-  return own && 'words' in own ? own.words : [];
-}
-
-/** Returns the user's command line with what would settle all these findings. */
-function commandFor(call: Call, flags: readonly Flag[], findings: readonly Finding[]): string {
+/** Returns the arguments that supply what the findings lack, and the IDs that need `--accept`. */
+function additionsFor(findings: readonly Finding[]) {
   // --allow-commands would also run a backup tool, which fails in the sandbox.
   const hasTool = findings.some(({ rule }) => rule === 'backup-tool');
-  const isByHand = (one: Finding): boolean =>
-    wordsFor(one).length === 0 || (hasTool && one.rule === 'command');
-  const byHand = findings.filter(isByHand);
-  const added = [...new Set(findings.filter((one) => !isByHand(one)).flatMap(wordsFor))];
-  const accepted = [...listIn(call, 'accept'), ...idsOf(byHand)];
+  const isByHand = ({ rule, words = [], needsEdit }: Finding): boolean =>
+    (words.length === 0 && !needsEdit) || (hasTool && rule === 'command');
+  const words = findings.filter((one) => !isByHand(one)).flatMap((one) => one.words ?? []);
+  return { added: [...new Set(words)], byHand: idsOf(findings.filter(isByHand)) };
+}
+
+/** Returns the user's command line with further arguments and accepted IDs. */
+function commandFor(call: Call, flags: readonly Flag[], added: string[], byHand: string[]): string {
+  const accepted = [...listIn(call, 'accept'), ...byHand];
   const isReplaced = (name: string): boolean =>
     name === 'accept' || added.some((word) => word.split('=')[0] === `--${name}`);
   const given = flags
@@ -60,14 +58,24 @@ export function describeMissing(
   const [counted = [], others = []] = [open, skipped].map((all) =>
     all.filter(({ status }) => status === 'unknown'),
   );
-  if (counted.length + others.length === 0) return '';
+  const all = [...counted, ...others];
+  if (all.length === 0) return '';
+  const edited = idsOf(all.filter(({ needsEdit }) => needsEdit));
+  const { added, byHand } = additionsFor(all);
+  const steps = [
+    edited.length > 0 && `Edit your files as these findings say: ${edited.join(', ')}.`,
+    added.length + byHand.length > 0 &&
+      `${edited.length > 0 ? 'Then' : 'To resolve them,'} run the command below.`,
+    added.some((word) => /[A-Z]/.test(word)) &&
+      'Replace its words in capitals with your own values.',
+    byHand.length > 0 && 'Before you run it, verify that each finding in --accept is harmless.',
+  ];
   const lines = [
     counted.length > 0 && `These findings rule out exit code 0: ${idsOf(counted).join(', ')}.`,
     others.length > 0 &&
       `These matter only to the scenarios that --only leaves out: ${idsOf(others).join(', ')}.`,
-    'To resolve them, run the command below. First replace any words in capitals with your own ' +
-      'values, and verify that any finding in --accept is harmless.',
-    `  ${commandFor(call, flags, [...counted, ...others])}`,
+    steps.filter(Boolean).join(' '),
+    added.length + byHand.length > 0 && `  ${commandFor(call, flags, added, byHand)}`,
     counted.length > 0 &&
       call.isSet('run') &&
       'The scenarios run anyway, because they may still find lost commits.',

@@ -12,7 +12,7 @@ import { junitOf, labelOf } from '../../scenario/result.ts';
 import { onlyIf, warning } from '../classes.ts';
 import type { Trial } from '../trials/trial.ts';
 import { pageOf } from './page.ts';
-import { findingsOf, type Report, textOf } from './report.ts';
+import { findingsOf, type Report, termsOf, textOf } from './report.ts';
 
 const reportOf = (failures: Trial[], more: Partial<Report> = {}): Report => ({
   ...trialOf('switchover', STEADY),
@@ -35,10 +35,10 @@ it('a row that fails only for its condition has a finding, which names --accept'
   const report = reportWith(true);
   expect(findingsOf(report)).toEqual([
     expect.stringMatching(/^standby-and-dcs: /),
-    'Only if every node has a device. [watchdog]',
+    'CONDITIONAL The result holds only if every node has a device. [watchdog]',
     expect.stringMatching(/ --accept watchdog$/),
   ]);
-  expect(pageOf(report)).toMatch(/id="findings".*Only if every.*--accept watchdog/s);
+  expect(pageOf(report)).toMatch(/id="findings".*holds only if every.*--accept watchdog/s);
 });
 
 it('a condition that fails nothing has no finding', () => {
@@ -51,11 +51,16 @@ it('the report names --accept for a warning or a condition that fails the check 
   const warnings = [warning('logged-error', 'It logs an error.')];
   const more = { failsConditional: true, readings: [DEVICE], warnings };
   expect(findingsOf(reportOf([trialOf('dcs-cut', STEADY)], more))).toEqual([
-    'Only if every node has a device. [watchdog]',
-    'It logs an error. [logged-error]',
+    'CONDITIONAL The result holds only if every node has a device. [watchdog]',
+    'FAIL It logs an error. [logged-error]',
     expect.stringMatching(/--accept watchdog,logged-error$/),
   ]);
   expect(textOf(reportOf([], more))).toContain('--accept watchdog,logged-error');
+});
+
+it('the terms of a change say what happens if its precondition is not met', () => {
+  const part = { change: '', price: '', precondition: '', verify: '', otherwise: 'It stops.' };
+  expect(termsOf(part)).toContainEqual(['If the precondition is not met', 'It stops.']);
 });
 
 function withReset(phases = FAILOVER) {

@@ -11,11 +11,11 @@ import {
   textOf,
 } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import { fails, onlyIf } from '../classes.ts';
+import { byEditing, fails, onlyIf } from '../classes.ts';
 import { dcsKeyOf, etcdHostsOf, etcdOf, isLoopback } from '../files/access.ts';
-import { type Addresses, ownHostsOf } from '../files/addresses.ts';
+import { type Addresses, isUnresolved, ownHostsOf } from '../files/addresses.ts';
 import type { ClusterFiles, NodeFile } from '../files/cluster-files.ts';
-import { EVERYTHING, FOLLOWING, MACHINE_LOSS } from '../files/reading.ts';
+import { EVERYTHING, FOLLOWING, guessedEtcdHosts, MACHINE_LOSS } from '../files/reading.ts';
 import type { StandIns } from './stand-ins.ts';
 
 const MEMBERS_MAX = 7;
@@ -105,8 +105,7 @@ export function addEtcdStandIns(
     return members.length === 0 && (isSpared || (list.length > 0 ? list.length < 3 : needsHosts));
   });
   if (isGuessed && !listsAllMembers(cluster, options)) {
-    const text = "etcd stays reachable, with a quorum, when a node's machine fails";
-    add('it outlives the nodes', 'etcd-hosts', MACHINE_LOSS, text);
+    standIns.add('etcd', 'it outlives the nodes', guessedEtcdHosts(cluster));
   }
   for (const { settings } of machines.filter(
     (one) => 2 * one.members.length >= etcd.members.length,
@@ -120,10 +119,14 @@ export function addEtcdStandIns(
   }
   const [first = [], ...others] = lists.filter(({ length }) => length > 1);
   if (others.some((list) => !list.some((host) => first.includes(host)))) {
-    add('one cluster', 'one-etcd', EVERYTHING, 'the hosts of etcd in all files are one cluster');
+    const text = 'the hosts of etcd in all files are one cluster';
+    const hasNames = etcd.entrances.some(({ name }) => isUnresolved(cluster, name));
+    const cures = [byEditing('List the same members in each file.')];
+    add('one cluster', 'one-etcd', EVERYTHING, text, hasNames ? {} : { cures });
   }
   if (etcd.hasV2) {
-    const text = 'your etcd serves the v2 API, which needs --enable-v2 and is gone since etcd 3.6';
+    const text =
+      'your etcd runs with --enable-v2: the files have the section "etcd", so Patroni uses the v2 API';
     add('the v2 API, without users', options.etcd ? 'enable-v2' : 'etcd-v2', FOLLOWING, text);
   }
   if (etcd.isLenient) {

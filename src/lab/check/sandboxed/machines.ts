@@ -16,9 +16,17 @@ import {
   type Service,
 } from '../../sandbox/layout.ts';
 import type { Options } from '../../scenario/scenario.ts';
-import { onlyIf } from '../classes.ts';
+import {
+  byEditing,
+  type Cure,
+  NEEDS_ENV,
+  NEEDS_HOSTS,
+  NEEDS_NODES,
+  onlyIf,
+  type Reading,
+} from '../classes.ts';
 import { etcdHostsOf, hostsOf, isLoopback, isWildcard, portOf } from '../files/access.ts';
-import { Addresses, ownHostsOf } from '../files/addresses.ts';
+import { Addresses, isUnresolved, ownHostsOf } from '../files/addresses.ts';
 import { type ClusterFiles, hbaOf, type NodeFile } from '../files/cluster-files.ts';
 import { FAILSAFE, FOLLOWING } from '../files/reading.ts';
 import { addEtcdStandIns, placeEtcd } from './etcd-layout.ts';
@@ -26,6 +34,7 @@ import { type AddressedNodeFile, settingsFor } from './node-settings.ts';
 import { StandIns } from './stand-ins.ts';
 
 const ADDRESS_PATHS = SERVICES.flatMap((one) => [`${one}.listen`, `${one}.connect_address`]);
+const NEEDS_NETWORK = byEditing('Replace the loopback addresses in listen and connect_address.');
 
 /**
  * Plans the sandbox's machines, or throws `NoSandbox`. The number of etcd members is derived from
@@ -69,11 +78,10 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const shared = used.find((address, i) => used.indexOf(address) < i);
   if (shared !== undefined) throw new NoSandbox('two nodes have the same host');
   const chosen = all.map(({ address }) => address).join(', ');
-  const text = `your access rules treat the real nodes as they treat ${chosen}`;
   const isByAddress = standIns.found.some(({ id }) =>
     /^(pg_hba-(repl|pg_rew|unclear)|restapi-(allow|unclear))/.test(id),
   );
-  const condition = isByAddress ? onlyIf('addresses', { ...FOLLOWING, ...FAILSAFE }, text) : null;
+  const condition = isByAddress ? madeUpAddresses(cluster, given, copies) : null;
   if (hasChosenAddresses) standIns.add('addresses', chosen, condition);
   for (const { node, settings } of copies) {
     const own = differencesOf(cluster.nodes[0].settings, settings).map(({ path }) => path);
@@ -90,6 +98,26 @@ export function layoutOf(cluster: ClusterFiles, options: Options, addsNode = fal
   const layout = { machines, hosts: addresses.hosts, etcd: { ...etcd, isLenient } };
   addEtcdStandIns(cluster, layout, standIns, options);
   return { ...layout, ...standIns.lists };
+}
+
+/** Returns the finding that the access rules were tested with other addresses than the real ones. */
+function madeUpAddresses(
+  cluster: ClusterFiles,
+  given: readonly AddressedNodeFile[],
+  copies: readonly AddressedNodeFile[],
+): Reading {
+  const unknown = given.filter((file) =>
+    ownHostsOf(file).every((one) => isUnresolved(cluster, one)),
+  );
+  const cureFor = (file: NodeFile): Cure => {
+    if (ownHostsOf(file).length > 0) return NEEDS_HOSTS;
+    const hosts = ADDRESS_PATHS.flatMap((path) => hostsOf(valueAt(file.settings, path)));
+    return hosts.some(isLoopback) ? NEEDS_NETWORK : NEEDS_ENV;
+  };
+  const cures = [...new Set(unknown.map(cureFor)), ...(cluster.isPerNode ? [] : [NEEDS_NODES])];
+  const addresses = [...unknown, ...copies].map(({ address }) => address).join(', ');
+  const text = `your access rules admit the real nodes: it made up ${addresses} for the nodes whose network address it does not know`;
+  return onlyIf('addresses', { ...FOLLOWING, ...FAILSAFE }, text, { cures });
 }
 
 /** Throws `NoSandbox` if the sandbox cannot run the node's rules or addresses. */

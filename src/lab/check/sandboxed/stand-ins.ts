@@ -99,7 +99,7 @@ export class StandIns {
    */
   addUnexplained(given: unknown, running: unknown): void {
     for (const { path, kind } of unnamedDifferences(given, running, this.lists.changes)) {
-      const text = `it does not matter that the lab ${kind} ${path}`;
+      const text = `the result also holds for your files: the lab ${kind} ${path}`;
       this.add(path, 'found by comparing the files', onlyIf('unexplained', EVERYTHING, text), kind);
     }
   }

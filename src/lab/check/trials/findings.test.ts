@@ -300,7 +300,7 @@ it('the report warns that a client that cancels commits loses rows even with the
   });
   expect(after[0]?.cells[0]?.text).toBe('none');
   expect(notes.filter((note) => note.startsWith('with the change'))).toEqual([
-    'with the change, a client that cancels slow commits lost acknowledged rows',
+    'with the change, a client that cancels slow commits lost acknowledged rows (the table does not count this client, because no setting protects a cancelled commit)',
   ]);
 });
 

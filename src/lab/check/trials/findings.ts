@@ -16,7 +16,15 @@ import {
 import { EXPECTATIONS, type Finding } from '../../scenario/expectations.ts';
 import { notesOn } from '../../scenario/notes.ts';
 import type { Caveat, Check } from '../../scenario/result.ts';
-import { type Decisions, effectOf, fails, onlyIf, openOf, type Reading } from '../classes.ts';
+import {
+  type Decisions,
+  effectOf,
+  fails,
+  onlyIf,
+  openOf,
+  type Reading,
+  withId,
+} from '../classes.ts';
 import { bearsOn } from '../files/reading.ts';
 import { type Evidence, SOCKET_ERROR } from './evidence.ts';
 import type { Failure } from './failures.ts';
@@ -76,6 +84,12 @@ const WITHOUT_DCS: Finding = {
  */
 export const COUNTED = CLIENT_KINDS.filter((kind) => kind !== 'cancelling');
 
+/** Adds to a note on the cancelling client why the results do not show what it saw. */
+const withUncounted = (note: string): string =>
+  note.includes(CLIENT_NAMES.cancelling)
+    ? `${note} (the table does not count this client, because no setting protects a cancelled commit)`
+    : note;
+
 export const countedIn = (verdict: Verdict): Verdict[] => [
   verdict,
   ...COUNTED.flatMap((kind) => verdict.clients?.[kind] ?? []),
@@ -114,7 +128,8 @@ export function checksOf(observation: Observation): Check[] {
     const result: Finding = why ? { status: 'unknown', observed: why } : finding;
     // Skip per-client notes on availability: the table already shows the longest downtime.
     const clients = topic === 'availability' ? null : verdict;
-    const notes = topic === null ? [] : notesOn(topic, settings, changes, clients);
+    const notes =
+      topic === null ? [] : notesOn(topic, settings, changes, clients).map(withUncounted);
     notes.push(...notesOnRun(topic, observation));
     return withReadings({ line: 0, text, ...result, notes }, observation);
   };
@@ -151,10 +166,6 @@ export function checksOf(observation: Observation): Check[] {
   ];
 }
 
-/** Formats a finding on a result, with the ID for `--accept`. */
-export const sentenceOf = ({ id, status, text }: Caveat): string =>
-  `${status === 'failed' ? text : `Only if ${text}.`} [${id}]`;
-
 /** Applies the findings in the user's files, and the check's own caveats, to its status. */
 function withReadings(check: Check, { failure, demands, record }: Observation): Check {
   // With a short primary_start_timeout, Patroni fails over instead of restarting PostgreSQL.
@@ -174,7 +185,7 @@ function withReadings(check: Check, { failure, demands, record }: Observation): 
   return {
     ...result,
     status: decisive.some((one) => effectOf(one, demands) === 'failed') ? 'failed' : 'unknown',
-    observed: [...decisive.map(sentenceOf), `In the lab: ${check.observed}`].join(' '),
+    observed: [...decisive.map(withId), `In the lab: ${check.observed}`].join(' '),
     labStatus: check.status,
     labObserved: check.observed,
   };
@@ -323,7 +334,7 @@ function withinBudget(observation: Observation): Conditional {
       observed: `the leader key can last ${seconds(ttlMs)}, which exceeds ${budget}`,
     };
   }
-  const lucky = `the fault happens at a favorable point in Patroni's loop: at another point, the downtime is up to loop_wait longer and exceeds ${budget}`;
+  const lucky = `every run stays within ${budget}: at another point in Patroni's loop, the downtime is up to loop_wait longer`;
   const caveats = ms > 0 && ms + loopMs > budgetMs ? [onlyIf('timing', {}, lucky)] : [];
   return { status: 'passed', observed: `${downtime} is within ${budget}`, caveats };
 }
