@@ -7,6 +7,7 @@ import {
   type Flag,
   inheritedFlags,
   last,
+  longFlag,
   nameOf,
   ownFlags,
   type Path,
@@ -36,7 +37,8 @@ export function usageOf(path: Path, flags: readonly Flag[] = ownFlags(path)): st
   if (commands.length > 0) text += commandLists(path, commands);
   const isHidden = path.length === 1 && helpFooter !== undefined;
   if (!isHidden) text += `\nFlags:\n${flagLines(flags.filter((flag) => !flag.isHidden))}`;
-  const inherited = inheritedFlags(path);
+  // A command's own flag hides an inherited flag of the same name.
+  const inherited = inheritedFlags(path).filter((flag) => longFlag(path, flag.name) === flag);
   const shown = inherited.filter((flag) => helpFooter === undefined || !isOf(path[0], flag));
   if (shown.length > 0) text += `\nGlobal Flags:\n${flagLines(shown)}`;
   if (commands.length > 0) {

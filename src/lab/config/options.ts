@@ -52,6 +52,12 @@ export const flag = (name: string, kind: Flag['kind'], byDefault: string, usage:
   usage,
 });
 
+/** Replaces the shared `--dir`, whose default does not apply to a temporary lab. */
+export const dirFlag = (usage: string): Flag => ({
+  ...flag('dir', 'string', '', usage),
+  isDirectory: true,
+});
+
 export const LAB_FLAGS: readonly Flag[] = [
   flag('nodes', 'uint', '3', 'number of PostgreSQL nodes in a new lab'),
   flag('members', 'uint', '3', 'number of etcd members in a new lab'),

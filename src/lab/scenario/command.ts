@@ -7,7 +7,7 @@ import { errorMessage } from '../../base/errors.ts';
 import type { Call, Command } from '../../cli/commands/command.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
 import { checkLabArchives } from '../check/files/archives.ts';
-import { LAB_FLAGS, optionsOf } from '../config/options.ts';
+import { dirFlag, LAB_FLAGS, optionsOf } from '../config/options.ts';
 import { readEffective } from '../observe/settings.ts';
 import { pageOf } from './page.ts';
 import { exitWith, OUT_FLAG, removeLogs, untilEnded } from './reporting.ts';
@@ -29,7 +29,11 @@ replace the scenario's options. With --dir, the lab is created there and kept.
 Exit code 0: all expectations held. 1: one failed. 2: the lab could not run, or not observe one.`,
   needsFullName: true,
   usageExitCode: EXIT_CODES.error,
-  flags: [...LAB_FLAGS, OUT_FLAG],
+  flags: [
+    ...LAB_FLAGS,
+    dirFlag('an empty directory in which to keep the lab; the default is a temporary one'),
+    OUT_FLAG,
+  ],
   run: (call) => exitWith(runAndReport(call)),
 };
 
