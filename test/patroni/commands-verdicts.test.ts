@@ -11,6 +11,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { checkCommand } from '../../src/lab/check/command.ts';
 import { readCluster } from '../../src/lab/check/files/cluster-files.ts';
 import { ttlForWatchdogs } from '../../src/lab/check/files/watchdog.ts';
+import { NotFormed } from '../../src/lab/check/sandboxed/formation.ts';
 import type { Observation } from '../../src/lab/check/trials/findings.ts';
 import { Strain } from '../../src/lab/check/trials/strain.ts';
 import { watch } from '../../src/lab/check/trials/trial.ts';
@@ -31,7 +32,7 @@ import {
   STEADY,
   trialOf,
 } from '../support/lab-result.ts';
-import { withValues } from '../support/patroni-rules.ts';
+import { soundFile, withValues } from '../support/patroni-rules.ts';
 
 const lab = vi.hoisted(() => ({
   nowMs: 0,
@@ -39,6 +40,8 @@ const lab = vi.hoisted(() => ({
   runTrial: vi.fn(),
   settings: {},
   patroni: '',
+  /** If this is set, there is a sandbox, in which no cluster forms. */
+  host: null as object | null,
 }));
 vi.mock('node:timers/promises', async (original) => ({
   ...(await original<object>()),
@@ -57,7 +60,12 @@ vi.mock('../../src/lab/cluster/setup.ts', async (original) => ({
 }));
 vi.mock('../../src/lab/sandbox/host.ts', async (original) => ({
   ...(await original<object>()),
-  inspectHost: () => Promise.reject(new NoSandbox('it needs bwrap')),
+  inspectHost: async () => lab.host ?? Promise.reject(new NoSandbox('it needs bwrap')),
+}));
+vi.mock('../../src/lab/check/sandboxed/sandboxed.ts', () => ({
+  withSandbox: async (_options: unknown, _blueprint: unknown, _around: unknown, work: unknown) => {
+    if (work) throw new NotFormed('pg2 keeps failing');
+  },
 }));
 vi.mock('../../src/lab/observe/settings.ts', async (original) => ({
   ...(await original<object>()),
@@ -69,7 +77,7 @@ vi.mock('../../src/lab/check/trials/trial.ts', async (original) => ({
 }));
 
 beforeEach(() => {
-  Object.assign(lab, { nowMs: 0, settings: SETTINGS, patroni: '5.0.0' });
+  Object.assign(lab, { nowMs: 0, settings: SETTINGS, patroni: '5.0.0', host: null });
   vi.spyOn(performance, 'now').mockImplementation(() => lab.nowMs);
 });
 afterEach(() => void vi.restoreAllMocks());
@@ -371,6 +379,56 @@ describe('lab patroni check', () => {
       )?.[0];
     expect(await found('--run=false')).toMatch(/pre_promote.*no-sandbox.*bootstrap.ttl/s);
     expect(await found('--run=false')).toBe(await found());
+  });
+
+  /** Checks, with a sandbox, a file that is bound to loopback as Patroni's samples are. */
+  function checkSample(...flags: string[]) {
+    const machine = { libraries: [], locales: [], postgresMajor: 15, buffersBytesMax: 2 ** 27 };
+    lab.host = { machine, programs: { binDir: '/bin' }, versions: { patroni: '5.0.0' } };
+    const file = withValues(soundFile('a', '127.0.0.1'), {
+      'bootstrap.dcs.postgresql.pg_hba': [
+        'host replication all 127.0.0.1/32 md5',
+        'host all all all md5',
+      ],
+    });
+    return command('check', file, '--only=node-crash', ...flags);
+  }
+  const DEFECTS = ['postgresql-address', 'restapi-address', 'pg_hba-replication'];
+  const defectsIn = (text: string) => text.match(/(?<=^- FAIL .*\[).*(?=\]$)/gm);
+
+  it('names the defects in every result if the cluster does not form, and asks for an edit', async () => {
+    const { code, stdout, out, result, junit } = await checkSample();
+    const [before = '', after = ''] = stdout.split('Findings:');
+    expect([code, defectsIn(before), defectsIn(after)]).toEqual([1, DEFECTS.slice(0, 2), DEFECTS]);
+    expect(before).toMatch(/^Suspected defects.*\n.*\[pg_hba-replication]$/m);
+    expect(after).toMatch(/^- Edit your files .*form a cluster; it fails for postgresql-/ms);
+    expect(after).not.toContain('--accept');
+    const page = readFileSync(join(out, 'given-check.html'), 'utf8');
+    for (const text of [JSON.stringify(result.readings), junit, page]) {
+      expect(DEFECTS.filter((id) => text.includes(id))).toEqual(DEFECTS);
+    }
+  });
+
+  it('prints a suspected defect as a defect with --run=false', async () => {
+    const { code, stdout } = await checkSample('--run=false');
+    expect([code, defectsIn(stdout)]).toEqual([1, DEFECTS]);
+    expect(stdout).toContain('Correct the defects');
+    expect(stdout).not.toContain('Suspected');
+  });
+
+  it('says what to do next if --run=false finds nothing, and does not pass', async () => {
+    const { code, stdout, out, result } = await check(['--run=false']);
+    expect([code, result.status, result.isConditional]).toEqual([2, 'error', false]);
+    expect(stdout).toMatch(/leave out --run=false\.\nUNKNOWN .*reading found no defect/);
+    expect(readFileSync(join(out, 'given-check.html'), 'utf8')).toContain('<h1>UNKNOWN');
+  });
+
+  it('does not list a scenario as left out if it ran with the change', async () => {
+    const { result } = await checkFile(GUARDED, 'dcs-hang', '--advice=true');
+    const [leftOut, ...others] = result.notTested;
+    expect(result.advice[0].priceRuns[0].name).toBe('node-crash');
+    expect(leftOut).toMatch(/^What --only left out: switchover, postgres-crash, standby-loss/);
+    expect(others[0]).toMatch(/^node-crash with your unchanged files/);
   });
 
   it('names what would settle a result that it cannot tell', async () => {

@@ -4,12 +4,25 @@ import { namesOf } from '../../config/options.ts';
 import { hbaOf } from '../files/cluster-files.ts';
 import { planned, type Subject } from '../plan.ts';
 import { MB } from '../trials/wal.ts';
+import type { Advice } from './advice.ts';
+
+/** Yields the scenarios that `--only` left out. Some may have run to show the price of a change. */
+export function* leftOutOf(
+  skipped: readonly string[],
+  advice: readonly Advice[],
+): Generator<string> {
+  const priced = advice.flatMap(({ priceRuns }) => priceRuns.map(({ name }) => name));
+  const others = skipped.filter((name) => !priced.includes(name));
+  if (others.length > 0) yield `What --only left out: ${others.join(', ')}.`;
+  for (const name of skipped.filter((one) => priced.includes(one))) {
+    yield `${name} with your unchanged files: the check adds it only to show the price of the change.`;
+  }
+}
 
 /** Yields the gaps that follow from the user's files and flags. */
-export function* gapsOf(subject: Subject, skipped: readonly string[]): Generator<string> {
+export function* gapsOf(subject: Subject): Generator<string> {
   const { cluster, walBytes } = subject;
   const { nodes, members } = namesOf(planned(subject).options);
-  if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
   yield `A cluster of another size: the lab had ${nodes.length} nodes and ${members.length === 1 ? 'one etcd member' : `${members.length} etcd members`}.`;
   if (!cluster.isPerNode) yield 'Differences between your nodes. Give the file of each node.';
   if (!cluster.sources.some(({ isDynamic }) => isDynamic)) {

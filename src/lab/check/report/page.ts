@@ -13,6 +13,7 @@ import {
   describeFile,
   findingsOf,
   HOW_TO_APPLY,
+  labelled,
   namesIn,
   type Report,
   type Row,
@@ -56,7 +57,7 @@ ${[...marks].map(([text, mark]) => html`<p class="mark" id="m${mark}">(${mark}) 
 ${caveatsOf(report).map(([title, items]) => listOf(title, items))}
 ${before.map(({ trial }) => sectionOf(trial, trial.name, idOf(trial)))}
 ${after.map(({ trial }) => sectionOf(trial, `${trial.name} with the change`, idOf(trial)))}`;
-  return documentOf(report, summaryOf(report), body);
+  return documentOf(labelled(report), summaryOf(report), body);
 }
 
 function changeOf({ diff, parts, file, command }: Advice): Markup {

@@ -64,9 +64,10 @@ export class StandIns {
     this.found = readingsOf(cluster, allowCommands);
     for (const one of this.found) {
       // Keep the defects that show only while a certain node leads, because the runs do not promote
-      // every node.
+      // every node. An address that no other machine can reach is certain even with a single file.
       const isOfLeader = one.status === 'failed' && /^(restapi-|postgresql-address)/.test(one.id);
-      if (!RUN.test(one.id) || (isOfLeader && cluster.isPerNode)) this.#readings.set(one.text, one);
+      const isKept = isOfLeader && (cluster.isPerNode || one.id.endsWith('-address'));
+      if (!RUN.test(one.id) || isKept) this.#readings.set(one.text, one);
     }
     for (const path of cluster.nodes.flatMap(({ placeholders }) => placeholders)) {
       this.add(path, 'it has a placeholder', 'placeholder', 'replaced');
