@@ -120,7 +120,8 @@ export function addEtcdStandIns(
   const [first = [], ...others] = lists.filter(({ length }) => length > 1);
   if (others.some((list) => !list.some((host) => first.includes(host)))) {
     const text = 'the hosts of etcd in all files are one cluster';
-    const hasNames = etcd.entrances.some(({ name }) => isUnresolved(cluster, name));
+    const listed = nodes.flatMap(({ settings }) => etcdHostsOf(settings));
+    const hasNames = listed.some(({ name }) => isUnresolved(cluster, name));
     const cures = [byEditing('List the same members in each file.')];
     add('one cluster', 'one-etcd', EVERYTHING, text, hasNames ? {} : { cures });
   }
