@@ -119,3 +119,14 @@ it('CONTRIBUTING.md gives the subject of each directory in test/', () => {
   const found = readdirSync(join(ROOT, 'test')).filter((name) => !name.startsWith('.'));
   expect(listed.sort()).toEqual(found.sort());
 });
+
+it("the installation page explains each package in npm's warning about install scripts", () => {
+  const lock: Record<string, { hasInstallScript?: boolean; dev?: boolean }> = JSON.parse(
+    read('package-lock.json'),
+  ).packages;
+  const names = Object.entries(lock)
+    .filter(([, { hasInstallScript, dev }]) => hasInstallScript && !dev)
+    .map(([path]) => path.replace(/.*node_modules\//, ''));
+  const list = /^npm warns about .*\n\n(- .*\n)+/m.exec(read('docs/operating/install.md'))?.[0];
+  for (const name of [...names, 'etcd-node']) expect(list).toContain(`\`${name}\``);
+});
