@@ -353,7 +353,7 @@ describe('lab patroni check', () => {
     const { stdout } = await checkFile(values, 'switchover', ...flags);
     const [before = ''] = stdout.split('starting a lab');
     expect(before).toContain(
-      'rule out exit code 0: citus, config_dir, pre_promote, archive_command.',
+      'these settings are untested: citus, config_dir, pre_promote, archive_command.',
     );
     expect(before).toContain('that --only leaves out: etcd-hosts.');
     expect(before).toMatch(

@@ -27,8 +27,10 @@ const v2 = (etcd: Settings) => filesWith({ both: { etcd3: null, etcd } });
 it('files with loopback addresses need an edit, and no further argument', () => {
   const loopback = { ...LOOPBACK, [HBA]: ['host all,replication all 127.0.0.1/32 md5'] };
   const text = adviceOn(filesWith({ both: loopback }));
-  expect(text).toMatch(/made up 198.18.1.1, 198.18.1.2 for .*\. Replace the loopback addresses/);
-  expect(text).toMatch(/^Edit your files as these findings say: addresses, etcd-hosts\.\n$/m);
+  expect(text).toMatch(/so it gave them 198.18.1.1, 198.18.1.2\. Replace the loopback addresses/);
+  expect(text).toMatch(
+    /^Edit your files as these findings say: same-address, postgresql-address, restapi-address, addresses, etcd-hosts\.\n$/m,
+  );
   expect(text).not.toMatch(/file for each node|lab patroni check/);
 });
 

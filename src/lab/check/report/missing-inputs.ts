@@ -60,7 +60,8 @@ export function describeMissing(
   );
   const all = [...counted, ...others];
   if (all.length === 0) return '';
-  const edited = idsOf(all.filter(({ needsEdit }) => needsEdit));
+  const defects = open.filter(({ status }) => status === 'failed');
+  const edited = idsOf([...defects, ...all.filter(({ needsEdit }) => needsEdit)]);
   const { added, byHand } = additionsFor(all);
   const steps = [
     edited.length > 0 && `Edit your files as these findings say: ${edited.join(', ')}.`,
@@ -71,14 +72,15 @@ export function describeMissing(
     byHand.length > 0 && 'Before you run it, verify that each finding in --accept is harmless.',
   ];
   const lines = [
-    counted.length > 0 && `These findings rule out exit code 0: ${idsOf(counted).join(', ')}.`,
+    counted.length > 0 &&
+      `The check cannot pass while these settings are untested: ${idsOf(counted).join(', ')}.`,
     others.length > 0 &&
       `These matter only to the scenarios that --only leaves out: ${idsOf(others).join(', ')}.`,
     steps.filter(Boolean).join(' '),
     added.length + byHand.length > 0 && `  ${commandFor(call, flags, added, byHand)}`,
     counted.length > 0 &&
       call.isSet('run') &&
-      'The scenarios run anyway, because they may still find lost commits.',
+      'The check tries the scenarios anyway, because they may still find lost commits.',
   ];
   return `${lines.filter(Boolean).join('\n')}\n`;
 }

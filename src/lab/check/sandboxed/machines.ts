@@ -116,7 +116,7 @@ function madeUpAddresses(
   };
   const cures = [...new Set(unknown.map(cureFor)), ...(cluster.isPerNode ? [] : [NEEDS_NODES])];
   const addresses = [...unknown, ...copies].map(({ address }) => address).join(', ');
-  const text = `your access rules admit the real nodes: it made up ${addresses} for the nodes whose network address it does not know`;
+  const text = `your access rules admit the real nodes: it knows no network address for some nodes of its test cluster, so it gave them ${addresses}`;
   return onlyIf('addresses', { ...FOLLOWING, ...FAILSAFE }, text, { cures });
 }
 
