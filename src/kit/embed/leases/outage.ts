@@ -57,7 +57,7 @@ export async function awaitExpiry(
     if (link.isCutOff) continue;
     const text =
       `expireLeases(): ${link.name} was healed before its leases had expired. A lease needs ` +
-      'its whole TTL to expire. If the test has timed out, shorten the TTL or raise the timeout';
+      'its whole TTL to expire. If the test has timed out, raise its timeout or shorten the TTL';
     group.warn('ETCD_NODE_UNFINISHED_EXPIRY', text);
     throw new ValueError(text);
   }
