@@ -34,12 +34,6 @@ beforeAll(async () => {
   if (go === null) throw new Error('no etcd to compare with: set ETCD_GO_CMD');
   ours = await Server.start({ label: 'ours', command: node, flags: AS_ETCD });
   etcd = await Server.start({ label: 'etcd', command: go });
-  // etcd updates its storage version a few seconds after the cluster version.
-  await until('one version everywhere', async () => {
-    const { body } = await httpRequest(etcd.port, { method: 'GET', path: '/version' });
-    const { etcdcluster, storage } = JSON.parse(body);
-    return etcdcluster === storage;
-  });
 }, 60_000);
 
 afterAll(async () => {

@@ -94,6 +94,11 @@ export class Server {
     try {
       await options.prepare?.(server.dataDir);
       await server.start();
+      // Go's etcd sets its storage version up to four seconds after the cluster version.
+      await until('the storage version', async () => {
+        const { etcdcluster, storage = etcdcluster } = await server.#get('/version');
+        return storage === etcdcluster;
+      });
       return server;
     } catch (error) {
       await server.close('SIGKILL');
@@ -148,13 +153,10 @@ export class Server {
   async start(more: readonly string[] = []): Promise<void> {
     this.spawn(more);
     await this.ready();
-    const signal = AbortSignal.timeout(HEALTHY_MS_MAX);
-    const get = async (path: string) =>
-      JSON.parse(await (await fetch(this.url + path, { signal })).text());
     const versionIfHealthy = async (): Promise<string | null> => {
       // A restored member may have this alarm.
-      const { health } = await get('/health?exclude=NOSPACE');
-      const { etcdserver, etcdcluster } = await get('/version');
+      const { health } = await this.#get('/health?exclude=NOSPACE');
+      const { etcdserver, etcdcluster } = await this.#get('/version');
       return health === 'true' && /^\d/.test(etcdcluster) ? etcdserver : null;
     };
     this.version = await until('health', versionIfHealthy, HEALTHY_MS_MAX).catch((cause) => {
@@ -197,6 +199,11 @@ export class Server {
       await rm(dirname(this.dataDir), { recursive: true, force: true });
     }
     for (const program of this.#processes) await program.close();
+  }
+
+  async #get(path: string) {
+    const response = await fetch(this.url + path, { signal: AbortSignal.timeout(HEALTHY_MS_MAX) });
+    return JSON.parse(await response.text());
   }
 
   /** Throws if the process has exited, so that a kill cannot hide an earlier crash. */
