@@ -1,4 +1,4 @@
-/** The few figures that the README and the page on sizing show. */
+/** The few figures of the README and the page on sizing. The page of results names their commits. */
 
 import { type Result, type Results, valuesOf } from './results.ts';
 import { grouped } from './row.ts';
@@ -26,11 +26,6 @@ const COMPARED: readonly Compared[] = [
   ['Peak memory of a single, empty member', 'start', 'rss', mib],
 ];
 
-interface Line {
-  readonly result: Result;
-  readonly cells: readonly string[];
-}
-
 function resultOf(results: Results, row: string): Result {
   const result = results[row];
   if (result === undefined || result.failure !== undefined) {
@@ -48,17 +43,6 @@ function tableOf(heads: readonly string[], body: readonly (readonly string[])[])
   return [heads, heads.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`).join('\n');
 }
 
-/** A single commit is named below the table, and several get a column. */
-function tableWithCommits(heads: readonly string[], lines: readonly Line[]): string {
-  const commits = new Set(lines.map(({ result }) => result.conditions.commit));
-  if (commits.size > 1) {
-    const body = lines.map(({ result, cells }) => [...cells, result.conditions.commit]);
-    return tableOf([...heads, 'Commit'], body);
-  }
-  const body = lines.map(({ cells }) => cells);
-  return `${tableOf(heads, body)}\n\nThe figures are from commit ${[...commits].join()}.`;
-}
-
 /** It is better if the values of `first` are the higher ones. */
 function verdictOf(first: readonly number[], second: readonly number[]): string {
   const gain = median(first) / median(second);
@@ -67,7 +51,7 @@ function verdictOf(first: readonly number[], second: readonly number[]): string 
   return gain > 1 ? 'better' : 'worse';
 }
 
-/** Both sides are rounded against etcd-node. The page of results names the commits. */
+/** Both sides are rounded against etcd-node. */
 export function comparisonTable(results: Results): string {
   const body = COMPARED.map(([label, row, figure, shown]) => {
     const result = resultOf(results, row);
@@ -85,12 +69,12 @@ export function comparisonTable(results: Results): string {
 }
 
 export function memoryTable(executable: Results, npm: Results): string {
-  const line = (label: string, results: Results, row: string, figure: string): Line[] => {
+  const line = (label: string, results: Results, row: string, figure: string): string[][] => {
     const result = resultOf(results, row);
     if (isLeftOut(result, figure)) return [];
-    return [{ result, cells: [label, mib(median(valuesOf(result, 0, figure)), Math.round)] }];
+    return [[label, mib(median(valuesOf(result, 0, figure)), Math.round)]];
   };
-  return tableWithCommits(
+  return tableOf(
     ['Load', 'Peak memory of a member'],
     [
       line('One member, just started', executable, 'start', 'rss'),

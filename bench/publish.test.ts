@@ -75,14 +75,6 @@ it.each(['commit', 'machine', 'node'])(
   },
 );
 
-it('the table of memory names a single commit below it, and several in a column', () => {
-  const results = saved('node26.json');
-  for (const { conditions } of Object.values(results)) Object.assign(conditions, { commit: 'a' });
-  expect(memoryTable(results, results)).toMatch(/ of a member \|\n.*from commit a\.$/s);
-  Object.assign(results['million']?.conditions ?? {}, { commit: 'b' });
-  expect(memoryTable(results, results)).toMatch(/\| Commit \|\n.*\| a \|\n.*\| b \|$/s);
-});
-
 it('private memory is published only if the results have it', () => {
   const textsWith = (ours: object, theirs: object): string[] => {
     const results = saved('node26.json');
