@@ -50,7 +50,9 @@ subject_of() {
     test/compat/* | test/cli/*) SUBJECT=beside-etcd ;;
     test/kit/*) SUBJECT=kit ;;
     test/patroni/slow-disks.* | test/patroni/absent-member.* | test/patroni/learner.* | test/patroni/lost-token.*) SUBJECT=dcs ;;
-    test/patroni/restore.* | test/patroni/membership.* | test/patroni/withdrawn-rights.*) SUBJECT=dcs ;;
+    test/patroni/restore.* | test/patroni/membership.*) SUBJECT=dcs ;;
+    # This test needs Patroni 5, so dcs names it in a step of its own.
+    test/patroni/withdrawn-rights.*) SUBJECT= ;;
     test/patroni/check* | test/patroni/matrix* | test/patroni/settings.*) SUBJECT=lab-check ;;
     test/patroni/*) SUBJECT=lab ;;
     test/package/node-only.*) SUBJECT=project ;;
@@ -173,7 +175,7 @@ stage_dcs() {
   step test/patroni/lost-disks.sh
   step env DCS_SECTION=etcd ETCD_EXTRA=--enable-v2 test/patroni/run-all.sh
   step on_current_patroni test/patroni/cert-auth.sh
-  step own_tests long --exclude '**/withdrawn-rights.*'
+  step own_tests long
   step on_current_patroni suite long test/patroni/{learner,restore,membership,withdrawn-rights}.long.test.ts
 }
 

@@ -55,3 +55,9 @@ it('the stage `project` runs each of its test files once', () => {
   expect(run).toContain('bench/faults.long.test.ts');
   expect(run).toEqual([...new Set(run)]);
 });
+
+it("the stage `dcs` runs the test that needs Patroni 5 once, and others on Debian's Patroni too", () => {
+  const run = testsOf('dcs');
+  const runsOf = (name: string) => run.filter((path) => path.includes(name)).length;
+  expect([runsOf('withdrawn-rights'), runsOf('restore')]).toEqual([1, 2]);
+});
