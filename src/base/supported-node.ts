@@ -11,7 +11,7 @@ const MINOR_MIN = 15;
 /** Throws if this version of Node is too old. Every entry point calls it. */
 export function checkNode(
   version: string = process.versions.node,
-  isBun: boolean = process.versions.bun !== undefined,
+  isBun: boolean = process.versions['bun'] !== undefined,
 ): void {
   const [major = 0, minor = 0] = version.split('.').map(Number);
   // Bun 1.5 reports 26.12. It has no `zlib.crc32c`, and computes the checksums with tables.
