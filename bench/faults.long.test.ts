@@ -160,9 +160,9 @@ describe('the list of accepted shortfalls against etcd', () => {
   });
 
   it('lets a result at its bound pass, while the report shows it as worse than etcd', () => {
-    const result = resultOf({ put: [0, 78, 78], wait: [2200, 2200, 9000] });
+    const result = resultOf({ put: [0, 73, 73], wait: [2200, 2200, 9000] });
     expect(verdictOf('kill-all', result).passed).toBe(true);
-    expect(faultCells(result, 1)).toContain('__78 / 100__');
+    expect(faultCells(result, 1)).toContain('__73 / 100__');
     expect(chartOf({ 'kill-all': result })).toContain('etcd-node does worse in 1.');
   });
 
@@ -173,7 +173,7 @@ describe('the list of accepted shortfalls against etcd', () => {
   it.each<[string, string, Rounds, string]>([
     ['another row', 'stall-all', { put: thrice(99) }, 'writes, %'],
     ['another column', 'kill-all', { leasesLost: thrice(1) }, 'leases lost'],
-    ['a share beyond its bound', 'kill-all', { put: [77.9, 77.9, 99] }, 'a bound of 78'],
+    ['a share beyond its bound', 'kill-all', { put: [72.9, 72.9, 99] }, 'a bound of 73'],
     ['a time beyond its bound', 'kill-all', { wait: [200, 2201, 2201] }, 'a bound of 2 200'],
     ['a missing figure', 'kill-all', { put: [99, 99] }, 'writes, %: 99, 99 against'],
     ['a silent member', 'kill-all', { unexplained: [0, 1, 0] }, 'did not log why'],

@@ -34,11 +34,6 @@ function resultOf(results: Results, row: string): Result {
   return result;
 }
 
-/** Results may be older than the figure for private memory. Any other figure must be there. */
-function isLeftOut(result: Result, figure: string): boolean {
-  return figure === 'anon' && valuesOf(result, 0, figure).length === 0;
-}
-
 function tableOf(heads: readonly string[], body: readonly (readonly string[])[]): string {
   return [heads, heads.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`).join('\n');
 }
@@ -69,11 +64,10 @@ export function comparisonTable(results: Results): string {
 }
 
 export function memoryTable(executable: Results, npm: Results): string {
-  const line = (label: string, results: Results, row: string, figure: string): string[][] => {
-    const result = resultOf(results, row);
-    if (isLeftOut(result, figure)) return [];
-    return [[label, mib(median(valuesOf(result, 0, figure)), Math.round)]];
-  };
+  const line = (label: string, results: Results, row: string, figure: string): string[] => [
+    label,
+    mib(median(valuesOf(resultOf(results, row), 0, figure)), Math.round),
+  ];
   return tableOf(
     ['Load', 'Peak memory of a member'],
     [
@@ -84,6 +78,6 @@ export function memoryTable(executable: Results, npm: Results): string {
       line('The same with the npm package', npm, 'three-put-500', 'warm.rss'),
       line('Three members, 1 000 writing clients', executable, 'page-put-all', 'warm.rss'),
       line('One member, a million keys', executable, 'million', 'rss'),
-    ].flat(),
+    ],
   );
 }

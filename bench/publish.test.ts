@@ -4,27 +4,25 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { SECTIONS } from './chart.ts';
-import { comparisonTable, memoryTable } from './headlines.ts';
+import { comparisonTable } from './headlines.ts';
 import { publishedFiles, readTrials, resultsPage, withTable } from './publish.ts';
 import { planningFigure, type TrialResult } from './reconnect/series.ts';
-import { type Result, type Results, readResults, writeResults } from './results.ts';
+import { machine, type Result, type Results, readResults, writeResults } from './results.ts';
 import { rowsNamed } from './rows.ts';
 
 const RESULTS = join(import.meta.dirname, 'results');
 const FILES = readdirSync(RESULTS).filter((name) => name.endsWith('.json'));
-/** The rows that are newer than the published results. */
-const UNPUBLISHED = ['restore-of-go-snapshot'];
 
 const read = (path: string): string => readFileSync(join(import.meta.dirname, '..', path), 'utf8');
 const saved = (file: string): Results => readResults(join(RESULTS, file));
 
-/** One round, in which the sides measure 200, 100 and 50. */
+/** One round, in which the sides measure 200 and 100. */
 function resultOf(figure: string, more = {}): Result {
   const about = { title: 'load', commit: 'c', node: '26', machine: 'm', coldOnly: false };
   return {
-    conditions: { ...about, sides: ['etcd-node', 'etcd 3.7.5', '0.9.0'], ...more },
+    conditions: { ...about, sides: ['etcd-node', 'etcd 3.7.5'], ...more },
     ...{ date: 'd', syncMs: 1, bareMib: 40 },
-    rounds: [[200, 100, 50].map((value) => ({ [figure]: value }))],
+    rounds: [[200, 100].map((value) => ({ [figure]: value }))],
   };
 }
 
@@ -40,9 +38,9 @@ it.each(Object.entries(publishedFiles()).map(([path, text]) => ({ path, text }))
   ({ path, text }) => expect(read(path)).toBe(text),
 );
 
-it('the results are of one machine, except faults and long links outside the chart, and the fleet of one commit', () => {
+it('the results are of one machine, except faults outside the chart, and the fleet of one commit', () => {
   const charted = SECTIONS.flatMap(({ lines }) => lines.map(([row]) => row));
-  const exempt = rowsNamed(['faults', 'far']).map(({ name }) => name);
+  const exempt = rowsNamed(['faults']).map(({ name }) => name);
   const results = FILES.flatMap((file) => Object.entries(saved(file))).filter(
     ([name]) => charted.includes(name) || !exempt.includes(name),
   );
@@ -50,16 +48,20 @@ it('the results are of one machine, except faults and long links outside the cha
   expect(new Set(readTrials(RESULTS).map(({ about }) => about.split(',')[0])).size).toBe(1);
 });
 
+it('two generations of a CPU are different machines, although they have one name', () => {
+  const core = (family: number): string =>
+    `cpu family\t: ${family}\nmodel\t\t: 1\nmodel name\t: AMD EPYC\n\n`;
+  expect(machine(core(25).repeat(2))).toContain(' (family 25, model 1), ');
+  expect(machine(core(26).repeat(2))).toContain(' (family 26, model 1), ');
+});
+
 it.each(FILES)('the commands of the benchmark page measure exactly the rows of %s', (file) => {
   const commands = read('bench/README.md').matchAll(/^measure (\S+) .*--rows (\S+)/gm);
   const names = [...commands].flatMap(([, out, rows = '']) =>
     out === file ? rows.split(',') : [],
   );
-  const results = saved(file);
-  const rows = rowsNamed(names)
-    .map(({ name }) => name)
-    .filter((name) => name in results || !UNPUBLISHED.includes(name));
-  expect(rows.sort()).toEqual(Object.keys(results).sort());
+  const rows = rowsNamed(names).map(({ name }) => name);
+  expect(rows.sort()).toEqual(Object.keys(saved(file)).sort());
 });
 
 it.each(['commit', 'machine', 'node'])(
@@ -74,21 +76,6 @@ it.each(['commit', 'machine', 'node'])(
     expect(tables({ [key]: 'other' })).toHaveLength(2);
   },
 );
-
-it('private memory is published only if the results have it', () => {
-  const textsWith = (ours: object, theirs: object): string[] => {
-    const results = saved('node26.json');
-    const rounds = [[ours, theirs].map((more) => ({ rss: 90, restartMs: 1, ...more }))];
-    for (const row of ['start', 'million']) Object.assign(results[row] ?? {}, { rounds });
-    const page = pageOf('node26.json', results);
-    return [memoryTable(results, saved('npm.json')), page];
-  };
-  expect(textsWith({}, {}).join()).not.toMatch(/private memory/i);
-  expect(textsWith({ anon: 30 }, { anon: 7 })).toEqual([
-    expect.stringContaining('files | 30 MiB |'),
-    expect.stringContaining('private memory after that write, MiB | 30 / 7 |'),
-  ]);
-});
 
 it.each([
   ['better', [120, 130, 110]],
@@ -117,21 +104,9 @@ it("the README's table rounds both sides against etcd-node", () => {
   expect(table).toContain('| 1.1 % of a core | 2.0 % of a core |');
 });
 
-it.each([
-  ['aged-hot', 'node26.json'],
-  ['aged-hot', 'aged-large.json'],
-  ['far-catch-up', 'node26.json'],
-])('the row %s of %s is compared with etcd and with the earlier release', (row, file) => {
-  const figure = rowsNamed([row])[0]?.lines?.[0]?.figure ?? '';
-  expect(pageOf(file, { [row]: resultOf(figure) })).toMatch(
-    /etcd-node \/ etcd 3.7.5 .*\| 200 \/ 100 \| 2.00 \|.*etcd-node \/ 0.9.0 .*\| 200 \/ 50 \| 4.00 \|/s,
-  );
-});
-
-it('other rows are published without their goals and without a third side', () => {
+it('rows are published without their goals', () => {
   const page = pageOf('node26.json', { 'txn-put': resultOf('warm.rate') });
   expect(page).toContain('| 200 / 100 | 2.00 |');
-  expect(page).not.toContain('0.9.0');
 });
 
 it('a table replaces the marked part of a page, which must exist', () => {

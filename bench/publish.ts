@@ -32,28 +32,13 @@ const TITLES: Readonly<Record<Group, string>> = {
   other: 'Other measurements',
 };
 
-/** Keeps only the build under test and one other side. Rows without another side count as side 1. */
-function against(results: Results, side: number): Results {
-  const pair = <T>(all: readonly T[]): T[] => all.filter((_, i) => i === 0 || i === side);
-  const pairs: Results = {};
-  for (const [name, { conditions, rounds, ...rest }] of Object.entries(results)) {
-    if (side > 1 && side >= conditions.sides.length) continue;
-    const sides = pair(conditions.sides);
-    pairs[name] = { ...rest, conditions: { ...conditions, sides }, rounds: rounds.map(pair) };
-  }
-  return pairs;
-}
-
 /** Goals guide the work on a change, and tell a reader of the page nothing. */
 function withoutGoals(tables: string): string {
   return tables.replace(/; goal [\d.]+/g, '').replace(/\*\*(\d[^*]*)\*\*/g, '$1');
 }
 
-/** Aged stores and operations are also compared with their third side, which is an earlier release. */
 function tablesOf(results: Results, group: Group): string {
-  const sides = group === 'aged' || group === 'operations' ? [1, 2] : [1];
-  const tables = sides.map((side) => report(against(results, side), [group]));
-  const text = withoutGoals(tables.filter((table) => table !== '').join('\n'));
+  const text = withoutGoals(report(results, [group]));
   if (group !== 'faults' || text === '') return text;
   const legend = "A single figure holds for both servers, and a bold one is worse than etcd's";
   return `${faultSummary(results)} ${legend} or misses a limit.\n\n${text}`;

@@ -52,8 +52,11 @@ export function writeResults(path: string, results: Results): void {
   fs.renameSync(`${path}.part`, path);
 }
 
-export function machine(): string {
-  return `${cpus().length} × ${cpus()[0]?.model}, Linux ${release()}`;
+/** A hypervisor may give CPUs of different generations the same name, so this adds their numbers. */
+export function machine(cpuInfo = fs.readFileSync('/proc/cpuinfo', 'utf8')): string {
+  const fields = cpuInfo.matchAll(/^(?:cpu |CPU )?(family|model|part)\t+: (\w+)$/gm);
+  const numbers = new Set(fields.map(([, name, value]) => `${name} ${value}`));
+  return `${cpus().length} × ${cpus()[0]?.model} (${[...numbers].join(', ')}), Linux ${release()}`;
 }
 
 /** The median time of a synced overwrite of 4 KiB: the floor of a put's latency. */

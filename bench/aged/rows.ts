@@ -262,7 +262,8 @@ const events: Row = {
   ],
   async measure(site) {
     const keys = scaled(EVENTS.keys, site.scale);
-    const member = await site.cluster.start(1);
+    // The request timeout grows with this one. On a slow CPU, etcd needs that for a million keys.
+    const member = await site.cluster.start(1, ['--election-timeout=20000']);
     await write(member, keys, EVENTS.bytes, randomKey);
     await restart(member, site);
     const remove = (): Promise<unknown> =>

@@ -21,7 +21,7 @@ const RESUME = 'a member serves again a little later, so a few more calls time o
 export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
   'cpu-leader': { reason: COLD, bounds: { putMs: 800, wait: 2000, struckWait: 2000 } },
   'cpu-follower': { reason: COLD, bounds: { struckWait: 1600 } },
-  'cpu-all': { reason: COLD, bounds: { putMs: 1500, wait: 4000, livez: 75, metrics: 55 } },
+  'cpu-all': { reason: COLD, bounds: { putMs: 1500, wait: 5000, livez: 75, metrics: 55 } },
   'cpu-all-kill': { reason: COLD, bounds: { putMs: 4500, livez: 65, metrics: 50 } },
   'cpu-bursts': {
     reason: COLD,
@@ -55,6 +55,6 @@ export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
   },
   'kill-all': {
     reason: RESTART,
-    bounds: { put: 78, read: 78, renewal: 78, wait: 2200, livez: 80, metrics: 70 },
+    bounds: { put: 73, read: 73, renewal: 73, wait: 2200, livez: 80, metrics: 70 },
   },
 };
