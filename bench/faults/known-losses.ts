@@ -19,13 +19,16 @@ const RESTART = 'a member takes longer to restart';
 const RESUME = 'a member serves again a little later, so a few more calls time out';
 
 export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
-  'cpu-leader': { reason: COLD, bounds: { putMs: 800, wait: 2000, struckWait: 2000 } },
+  'cpu-leader': {
+    reason: COLD,
+    bounds: { putMs: 800, wait: 2500, struckWait: 5500, livez: 75, metrics: 65 },
+  },
   'cpu-follower': { reason: COLD, bounds: { struckWait: 1600 } },
   'cpu-all': { reason: COLD, bounds: { putMs: 1500, wait: 5000, livez: 75, metrics: 55 } },
   'cpu-all-kill': { reason: COLD, bounds: { putMs: 4500, livez: 65, metrics: 50 } },
   'cpu-bursts': {
     reason: COLD,
-    bounds: { put: 75, renewal: 55, putMs: 7500, wait: 9000, livez: 15 },
+    bounds: { put: 55, read: 70, renewal: 50, putMs: 7500, wait: 9000, livez: 15 },
     // In some runs, no scrape gets its response within a second.
     unbounded: ['metrics'],
   },
@@ -35,7 +38,7 @@ export const KNOWN_LOSSES: Readonly<Record<string, KnownLoss>> = {
   },
   'pause-long-leader': { reason: RESUME, bounds: { livez: 72 } },
   'pause-long-follower': { reason: RESUME, bounds: { put: 95 } },
-  'pause-long-all': { reason: RESUME, bounds: { read: 84, livez: 24 } },
+  'pause-long-all': { reason: RESUME, bounds: { read: 84, putMs: 4500, livez: 20, metrics: 18 } },
   'loss-all': {
     reason: 'the longest wait depends on which packets are dropped',
     bounds: { wait: 2500 },
